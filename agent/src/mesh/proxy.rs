@@ -79,6 +79,7 @@ pub struct Ticket {
     service: ServiceId,
     task: TaskId,
     began: model::time::Instant,
+    is_upgraded: bool,
 }
 
 impl ProxyState {
@@ -157,7 +158,8 @@ impl ProxyState {
         let mut balancer = self.balancer();
         let task = balancer.choose(&mut tasks, tried, preferred, now, draw)?;
         balancer.begin(task, now);
-        let ticket = Ticket { proxy: self.clone(), service: service.id, task, began: now };
+        let ticket =
+            Ticket { proxy: self.clone(), service: service.id, task, began: now, is_upgraded: false };
         drop(balancer);
         Some((service.replica(task)?, ticket))
     }
@@ -218,6 +220,13 @@ impl ProxyState {
 }
 
 impl Ticket {
+    /// Its request has become a WebSocket.
+    pub fn upgraded(mut self) -> Self {
+        self.proxy.balancer().set_upgraded(self.task, true);
+        self.is_upgraded = true;
+        self
+    }
+
     /// For whom it is.
     pub fn task(&self) -> TaskId {
         self.task
@@ -242,6 +251,10 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.proxy.balancer().end(self.task);
+        let mut balancer = self.proxy.balancer();
+        if self.is_upgraded {
+            balancer.set_upgraded(self.task, false);
+        }
+        balancer.end(self.task);
     }
 }

@@ -121,6 +121,8 @@ struct Requests {
 #[derive(Debug, Default)]
 struct Health {
     in_flight: u32,
+    /// Those of them that have become WebSockets: mostly idle, and open for hours.
+    upgraded: u32,
     total: u64,
     failed: u64,
     answers: [u64; 5],
@@ -155,7 +157,9 @@ impl Balancer {
             |health: &Health| health.unreachable.is_some_and(|at| now.since(at) < HANGS_SURELY);
         for task in endpoints.filter(|task| !tried.contains(task)) {
             let health = self.replicas.get(&task);
-            let in_flight = health.filter(|_| weighs).map_or(0, |health| health.in_flight);
+            let in_flight = health
+                .filter(|_| weighs)
+                .map_or(0, |health| health.in_flight.saturating_sub(health.upgraded));
             let silence = health.and_then(|health| health.asked).map(|since| now.since(since));
             let is_kept = preferred == Some(task) && silence.is_none_or(|silence| silence < HANGS_SURELY);
             match health.and_then(|health| health.until.map(|until| (until, health.probing))) {
@@ -335,6 +339,14 @@ impl Balancer {
             health.in_flight = health.in_flight.saturating_sub(1);
             // A probe that ended without a verdict (its client went away) leaves room for the next one.
             health.probing = false;
+        }
+    }
+
+    /// A request under way has become a WebSocket, or is one no more. As such it does not count in
+    /// the choice, or a replica that is new would get all requests.
+    pub fn set_upgraded(&mut self, task: TaskId, is_upgraded: bool) {
+        if let Some(health) = self.replicas.get_mut(&task) {
+            health.upgraded = health.upgraded.saturating_add_signed(if is_upgraded { 1 } else { -1 });
         }
     }
 

@@ -15,11 +15,11 @@ mod messages;
 #[cfg(test)]
 mod namespace;
 #[cfg(test)]
+mod neighbours;
+#[cfg(test)]
 mod networks;
 #[cfg(test)]
 mod outage;
-#[cfg(test)]
-mod refusals;
 #[cfg(test)]
 mod remote;
 mod rotation;

@@ -356,6 +356,7 @@ impl Exchange<'_> {
         note.answered(status);
         note.passed(data);
         if status == SWITCHING {
+            let _ticket = ticket.upgraded();
             if client.send(&out).await.is_ok() {
                 Box::pin(conn.carry(client)).await;
                 note.is_whole();

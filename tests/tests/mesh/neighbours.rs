@@ -1,4 +1,6 @@
-//! One client's request goes wrong, and those of others do not.
+//! What one client does costs the others nothing.
+
+use std::collections::BTreeSet;
 
 use super::backend::Backend;
 use super::client::{Client, get};
@@ -23,4 +25,17 @@ fn the_connection_of_a_refused_upload_carries_no_other_request() {
     assert_eq!(client.ask("POST", "/refuse", "", &"x".repeat(300_000)).unwrap().status, 403);
     assert_eq!(client.ask("GET", "/", "", "").unwrap().status, 200);
     assert_eq!(backend.connections(), 2);
+}
+
+#[test]
+fn idle_websockets_keep_no_requests_from_their_replica() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backends = [1, 2].map(|task| Backend::start(task, target));
+    mesh.serve(&config(http(port, target), &[1, 2]));
+    let mut socket = Client::connect(port).unwrap();
+    let answer = socket.ask("GET", "/socket", "Connection: Upgrade\r\nUpgrade: websocket\r\n", "").unwrap();
+    assert_eq!(answer.status, 101);
+    let mut client = Client::connect(port).unwrap();
+    let answered: BTreeSet<String> = (0..60).map(|_| client.ask("GET", "/", "", "").unwrap().body).collect();
+    assert_eq!(answered.len(), 2);
 }
