@@ -123,6 +123,9 @@ fn serve(state: &State, stream: TcpStream) {
         if state.frozen.load(Ordering::SeqCst) {
             state.hold();
         }
+        if is_question && request.target == "/slow" {
+            thread::sleep(std::time::Duration::from_millis(2_500));
+        }
         if !answer(state, &request, &stream, &mut reader) {
             break;
         }

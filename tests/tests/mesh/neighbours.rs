@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use tests::wait;
+
 use super::backend::Backend;
 use super::client::{Client, get};
-use super::stage::{Mesh, config, free_port, http};
+use super::stage::{LIMIT, Mesh, config, free_port, http};
 
 #[test]
 fn an_answer_with_too_many_fields_is_not_asked_of_another_replica() {
@@ -38,4 +40,22 @@ fn idle_websockets_keep_no_requests_from_their_replica() {
     let mut client = Client::connect(port).unwrap();
     let answered: BTreeSet<String> = (0..60).map(|_| client.ask("GET", "/", "", "").unwrap().body).collect();
     assert_eq!(answered.len(), 2);
+}
+
+#[test]
+fn a_replica_whose_first_page_is_slow_does_not_stay_left_out() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backend = Backend::start(1, target);
+    let mut published = http(port, target);
+    published.http.as_mut().unwrap().path = "/slow".into();
+    mesh.serve(&config(published, &[1]));
+    backend.freeze();
+    let mut client = Client::connect(port).unwrap();
+    client.send(b"POST /slow HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+    wait::until_true("the question", LIMIT, || backend.asked() > 0).unwrap();
+    // Its answer would clear the replica too.
+    drop(client);
+    wait::until_true("its end", LIMIT, || mesh.stats(1).is_some_and(|it| it.in_flight == 0)).unwrap();
+    backend.release();
+    wait::until_true("its return", 2 * LIMIT, || mesh.stats(1).is_some_and(|it| !it.ejected)).unwrap();
 }

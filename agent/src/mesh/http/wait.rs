@@ -14,7 +14,7 @@ use mesh::{
 use model::route::Backend;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep_until, timeout},
 };
 
 use crate::mesh::proxy::ProxyState;
@@ -25,6 +25,8 @@ const SLOW: Duration = Duration::from_secs(1);
 const SOONEST: Duration = Duration::from_millis(50);
 /// A question that was not answered is asked again after this time, over another connection.
 const AGAIN: Duration = Duration::from_secs(2);
+/// Each further question is waited for twice as long, up to this.
+const LONGEST_QUESTION: Duration = Duration::from_secs(16);
 /// A replica that takes no more requests is not asked, and counts as silent only after this time:
 /// more than the defaults for a drain and a stop. Routes do not say whether it leaves or hangs.
 const LEAVING: Duration = Duration::from_secs(30);
@@ -153,16 +155,18 @@ impl Question {
 /// Asks a replica until it answers anything at all, or is forgotten. While it takes no requests it
 /// is not asked, but may come back: nothing else would end the suspicion then.
 async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
-    let mut is_first = true;
+    let (mut is_first, mut patience) = (true, AGAIN);
     loop {
         let until = Instant::now() + AGAIN;
-        match timeout_at(until, answers(&proxy, &replica, &question)).await {
+        match timeout(patience, answers(&proxy, &replica, &question)).await {
             Ok(Ok(())) => return proxy.balancer().succeed(replica.task),
             // It was never asked. Unless its node is gone, it most likely finishes what it has.
             Ok(Err(Failure::Withdrawn)) if is_first && proxy.reaches_node_of(&replica) => {
                 proxy.balancer().put_off_question(replica.task, LEAVING);
             }
-            Ok(Err(_)) | Err(_) => {}
+            Ok(Err(_)) => {}
+            // The page that is asked for may be slow, and would never be waited for.
+            Err(_) => patience = (2 * patience).min(LONGEST_QUESTION),
         }
         is_first = false;
         sleep_until(until).await;
