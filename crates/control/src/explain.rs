@@ -13,7 +13,7 @@ use model::{
     node::{Availability, HIDDEN_CONTAINERS, MAX_VOLUMES, Node, NodeClass, NodeState},
     request::Waiting,
     service::{Mode, Promotion, RolloutState, Service, Slot},
-    task::{Attempt, DOES_NOT_END, DesiredState, HOOK_FAILED, Health, PULLING, STEADY_RUN, Task, TaskState},
+    task::{DOES_NOT_END, DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
     time::ClusterTime,
     volume::Volume,
 };
@@ -22,6 +22,7 @@ use store::Store;
 use crate::{
     certificates, counted, enforce,
     explain_jobs::{cron, job_summary, waiting_cron},
+    explain_restarts::{ends_often, failing_since, last_end},
     explain_traffic::{served_without, traffic, unfit_certificates, without_ingress},
     failover, home, lease, loads, needs, order,
     reconcile::{
@@ -40,10 +41,6 @@ use crate::{
 const MAX_WAITING: usize = 100;
 /// Lines at most. Alerts take what has no line for well.
 const MAX_SUBJECTS: usize = 2_000;
-/// Shorter runs are a crash loop to their agent: a run of this length is the end of one.
-const CRASH_LOOP_RUN: Duration = Duration::from_secs(10);
-/// So many runs in a row that are not steady need a person, although they may look well.
-const SHORT_RUNS: usize = 3;
 /// A token that lives less long was made for one occasion, and is meant to end.
 const STANDING_TOKEN: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -164,11 +161,8 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
         let lost = node_of(store, task).filter(|node| node.state == NodeState::Down);
         let hung =
             node_of(store, task).filter(|node| !node.facts.engine_ok).and_then(|node| node.unfit_since);
-        let is_steady =
-            task.observed.state == TaskState::Running && store.time().since(task.since) >= STEADY_RUN;
-        let failing = task.failing_since.filter(|_| !is_steady && !task.observed.is_healthy());
-        let since = failing.or(task.unfit_since).or(hung).unwrap_or(task.since);
-        let since = lost.map_or(since, |node| node.since);
+        let failing = failing_since(task, store.time()).or(hung);
+        let since = lost.map_or(failing.unwrap_or(task.since), |node| node.since);
         let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
         let (why, since) = why.map(|why| (why, since)).or_else(|| ends_often(store, task))?;
         Some(Waiting::new(what, why, since))
@@ -411,26 +405,6 @@ fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<
     }
 }
 
-/// That a replica runs now, but its last containers did not run for long; and since about when.
-/// It is over when the present one has run for longer.
-fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterTime)> {
-    let last = task.observed.attempts.last_chunk::<SHORT_RUNS>().filter(|_| task.is_active())?;
-    let is_loop = last.iter().any(|attempt| attempt.ran < CRASH_LOOP_RUN);
-    let is_young = store.time().since(task.since) < if is_loop { CRASH_LOOP_RUN } else { STEADY_RUN };
-    // What is done in seconds and ends with 0 is meant to be run again.
-    let is_well = |it: &Attempt| it.ran >= STEADY_RUN || (it.ran < CRASH_LOOP_RUN && it.exit.code == 0);
-    if !is_young || last.iter().any(is_well) {
-        return None;
-    }
-    let ran: Duration = last.iter().map(|attempt| attempt.ran).sum();
-    let cause = last_end(task).map(|end| format!(": {end}")).unwrap_or_default();
-    let began = ClusterTime(task.since.0.saturating_sub(ran.as_secs() * 1_000_000));
-    let since = task.failing_since.map_or(began, |first| first.min(began));
-    let restarts = task.observed.restarts;
-    let all = if restarts as usize > SHORT_RUNS { format!(" ({restarts} in all)") } else { String::new() };
-    Some((format!("has ended {SHORT_RUNS} times within {} s{all}{cause}", ran.as_secs()), since))
-}
-
 /// Whether a replica has failed for good and keeps a slot that its service still wants.
 pub fn is_given_up(store: &Store, service: &Service, task: &Task) -> bool {
     task.observed.state == TaskState::Failed && keeps_slot(store, service, task)
@@ -547,12 +521,6 @@ fn restarted(store: &Store, service: &Service) -> Vec<String> {
         }
     };
     store.replicas_of_service(service.id).filter(|task| task.is_active()).filter_map(line).collect()
-}
-
-/// How the newest container that ended did so, where its agent said it.
-fn last_end(task: &Task) -> Option<&str> {
-    let exit = task.observed.exit.as_ref()?;
-    Some(exit.message.as_str()).filter(|message| !message.is_empty())
 }
 
 /// What a rollback would find.

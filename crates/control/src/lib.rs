@@ -22,6 +22,7 @@ mod cron;
 mod enforce;
 mod explain;
 mod explain_jobs;
+mod explain_restarts;
 mod explain_traffic;
 pub mod failover;
 mod fetches;
