@@ -538,6 +538,7 @@ fn lasting_refusal(stderr: &[u8]) -> Option<String> {
     let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n') && line.contains("<config/>"));
     let mut causes = whole.filter_map(|line| Some(line.split_once(RETRYING)?.1.split_once(": ")?.1));
     let cause = causes.find(|cause| LASTING.iter().any(|words| cause.contains(words)))?;
+    // With these words behind it the cause gets its hint.
     Some(format!("{cause}Is there a repository"))
 }
 

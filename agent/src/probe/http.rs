@@ -170,8 +170,8 @@ fn look(check: &HttpCheck, body: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// The first line, shortened. By its quotation marks it is [hidden](model::hidden::hide_output) from
-/// other teams.
+/// The first line, shortened. By its quotation marks it is
+/// [hidden](model::hidden::hide_output) from other teams.
 pub(super) fn quote(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(4 * MAX_QUOTE)]);
     let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();

@@ -288,7 +288,7 @@ impl<'a> Person<'a> {
 
     /// Whether the logs of this service, task or cron may be read; not of what is gone.
     pub(crate) fn reads_logs(&self, of: &str) -> bool {
-        // A beamline may ask for the logs of what runs nowhere, since there are none. Messages stay.
+        // A beamline may ask for the logs of what runs nowhere: there are none, but messages stay.
         let (service, is_placed) = match (self.store.resolve_service(of), self.store.resolve_task(of)) {
             (Ok(service), _) => {
                 let mut tasks = self.store.tasks_of_service(service.id);
