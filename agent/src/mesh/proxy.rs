@@ -167,12 +167,8 @@ impl ProxyState {
     /// Whether a replica is worth waiting for, since none can be tried after it. `tries`: with this
     /// one; `failed`: other replicas so far. A node that is away is as silent as a full queue.
     pub fn is_last_resort(&self, service: &Service, replica: &Replica, tries: usize, failed: usize) -> bool {
-        (tries >= MAX_TRIES || failed + 1 >= service.endpoints.len()) && self.reaches_node_of(replica)
-    }
-
-    /// Whether a replica is on this node, or on one that can be reached.
-    pub fn reaches_node_of(&self, replica: &Replica) -> bool {
-        replica.node == self.node || self.peers.is_reachable(replica.node)
+        (tries >= MAX_TRIES || failed + 1 >= service.endpoints.len())
+            && (replica.node == self.node || self.peers.is_reachable(replica.node))
     }
 
     /// Connects to a replica that was chosen.

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use mesh::control::MeshConfig;
 use tests::wait;
 
 use super::backend::Backend;
 use super::client::{Client, get};
-use super::stage::{LIMIT, Mesh, config, free_port, http};
+use super::remote::{at_home, from_afar, wait_until_served};
+use super::stage::{Authority, LIMIT, Mesh, config, free_port, http, withdrawn};
 
 #[test]
 fn an_answer_with_too_many_fields_is_not_asked_of_another_replica() {
@@ -58,4 +60,29 @@ fn a_replica_whose_first_page_is_slow_does_not_stay_left_out() {
     wait::until_true("its end", LIMIT, || mesh.stats(1).is_some_and(|it| it.in_flight == 0)).unwrap();
     backend.release();
     wait::until_true("its return", 2 * LIMIT, || mesh.stats(1).is_some_and(|it| !it.ejected)).unwrap();
+}
+
+#[test]
+fn a_slow_request_stays_with_a_replica_that_leaves_another_node() {
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (port, target, address) = (free_port(), free_port(), format!("127.0.0.1:{}", free_port()));
+    let backends = [1, 2].map(|task| Backend::start(task, target));
+    let both = config(http(port, target), &[1, 2]);
+    there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(both.clone(), None) });
+    here.serve(&from_afar(both.clone(), Some(address.clone())));
+    wait_until_served(port);
+    let before = backends.each_ref().map(Backend::requests);
+    let [mut client, mut other] = [(); 2].map(|()| Client::connect(port).unwrap());
+    client.send(b"GET /held HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    let holder = || (0..2).find(|at| backends[*at].requests() > before[*at]);
+    let holder = wait::until("the request", LIMIT, holder).unwrap();
+    let (leaves, stays) = (holder as u64 + 1, &backends[1 - holder]);
+    there.drain(leaves);
+    here.serve(&from_afar(withdrawn(&both, leaves), Some(address)));
+    // The questions about another slow request tell the time: the third comes after 4 s.
+    other.send(b"POST /held HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+    wait::until_true("time to pass", 2 * LIMIT, || stays.asked() > 2).unwrap();
+    backends.iter().for_each(Backend::release);
+    assert_eq!(client.receive().unwrap().body, format!("task {leaves}"));
 }

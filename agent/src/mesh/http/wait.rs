@@ -5,7 +5,11 @@
 //! something that every server answers at once. Until it does, other replicas are preferred, and what
 //! may be asked twice moves to one of them. A server that is merely busy answers when it has time.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    sync::Arc,
+    time::Duration,
+};
 
 use mesh::{
     balance::{Failure, HANGS},
@@ -30,6 +34,8 @@ const LONGEST_QUESTION: Duration = Duration::from_secs(16);
 /// A replica that takes no more requests is not asked, and counts as silent only after this time:
 /// more than the defaults for a drain and a stop. Routes do not say whether it leaves or hangs.
 const LEAVING: Duration = Duration::from_secs(30);
+/// The client of a question.
+const NOBODY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0));
 /// How HTTP/2 begins, with settings that change nothing; the server's own settings are its answer.
 const HTTP2_OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
@@ -161,7 +167,9 @@ async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
         match timeout(patience, answers(&proxy, &replica, &question)).await {
             Ok(Ok(())) => return proxy.balancer().succeed(replica.task),
             // It was never asked. Unless its node is gone, it most likely finishes what it has.
-            Ok(Err(Failure::Withdrawn)) if is_first && proxy.reaches_node_of(&replica) => {
+            Ok(Err(Failure::Withdrawn))
+                if is_first && node_answers(&proxy, &replica, question.port).await =>
+            {
                 proxy.balancer().put_off_question(replica.task, LEAVING);
             }
             Ok(Err(_)) => {}
@@ -176,13 +184,22 @@ async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
     }
 }
 
+/// Whether the node of a replica that takes no requests says so now. A node that has just fallen
+/// silent still counts as reachable when the managers withdraw its replicas.
+async fn node_answers(proxy: &ProxyState, replica: &Replica, port: u16) -> bool {
+    replica.node == proxy.node
+        || matches!(
+            proxy.peers.open(replica.node, replica.task, port, NOBODY).await,
+            Ok(_) | Err(Failure::Withdrawn)
+        )
+}
+
 async fn answers(proxy: &ProxyState, replica: &Replica, question: &Question) -> Result<(), Failure> {
     if !proxy.welcomes(replica.task) {
         return Err(Failure::Withdrawn);
     }
     let table = proxy.table.load_full();
-    let nobody = SocketAddr::from(([0, 0, 0, 0], 0));
-    let mut opened = proxy.open(&table, replica, question.port, nobody).await?;
+    let mut opened = proxy.open(&table, replica, question.port, NOBODY).await?;
     let asking = async {
         opened.transport.write_all(&question.bytes).await?;
         opened.transport.flush().await?;
