@@ -97,13 +97,19 @@ async function look() {
   // A page that cannot be drawn must not end all looking.
   isLooking = false;
   draw();
-  if (returnTo && isHere()) {
-    scrollTo(0, returnTo);
-    returnTo = 0;
-  }
+  if (returnTo && isHere()) goBack();
   const share = Math.min(LONGEST_PAUSE, SHARE * (performance.now() - began));
   if (again) pause = setTimeout(lookNow, isUrgent ? 0 : Math.max(PAUSE, share));
   isUrgent = false;
+}
+
+function goBack() {
+  // Log lines above that place come a moment later, and the browser would move on by their height.
+  const { style } = document.documentElement;
+  style.overflowAnchor = "none";
+  setTimeout(() => (style.overflowAnchor = ""), 3000);
+  scrollTo(0, returnTo);
+  returnTo = 0;
 }
 
 function lookNow() {

@@ -35,7 +35,7 @@ function problems({ problems, services, nodes, releases }, me) {
     const came = service && releases.find((release) => release.service === name && release.number > 1);
     const showsLines = me.identity && problem.logs && place < WITH_LINES && service?.may.includes("logs");
     return h("li.problem", { key: `${kind} ${name}`, class: level },
-      h("h3", {}, service ? link("services", name) : node ? link("nodes", name) : kind === "cron" ? link("crons", name) : kind === "job" ? link("services", name) : name, h("small", {}, service ? "" : kind), age(since, (text) => (restarts ? `${count(restarts, "restart")}, the last ${text} ago` : `for ${text}`))),
+      h("h3", {}, service ? link("services", name) : node ? link("nodes", name) : kind === "cron" ? link("crons", name) : kind === "job" ? link("services", name) : name, h("small", {}, service ? "" : kind), age(since, (text) => `for ${text}${restarts ? `, ${count(restarts, "restart")}` : ""}`)),
       h("p", {}, summary),
       came && h("p.came", {}, `Release ${came.number} came `, age(came.at, (text) => `${text} ago`), came.by && ` by ${came.by}`),
       reasons.length > 1 && h("details", {}, h("summary", {}, count(reasons.length, "reason")),

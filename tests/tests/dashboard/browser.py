@@ -91,6 +91,7 @@ def tour(link, node, picture):
     assert "#login" not in page.browser.current_url, "the key stays in the history"
     page.says("user-office-sync", ".problem h3")
     page.says("initialisation failed", ".problem .logs")
+    assert page.text(".problem h3 time").startswith("for "), "the first failure is told as the last"
     page.says("beam time MX-2521", "[aria-labelledby=places]")
     page.says("1 of 3 replicas", ".release")
     page.says("ispyb", "[aria-labelledby=traffic]")
