@@ -80,6 +80,11 @@ impl Images {
     /// A container is made of it, or was stopped.
     pub async fn used(&self, image: &str) {
         self.awaited().remove(&full_name(image));
+        self.touch(image).await;
+    }
+
+    /// Makes it the last one used, if it was fetched here.
+    async fn touch(&self, image: &str) {
         let is_older = {
             let wanted = self.wanted();
             wanted.get(image).is_some_and(|when| wanted.values().any(|other| other > when))
@@ -182,6 +187,11 @@ impl Engine {
             match client.inspect_image(&image).await {
                 Ok(found) => {
                     let has_container = found.id.as_ref().is_some_and(|id| ids.contains(id));
+                    // It is used now. Its stop would note that, but the next release may come before
+                    // the engine has answered the stop.
+                    if has_container {
+                        images.touch(&image).await;
+                    }
                     // Removed by its id, it would take along a tag that somebody has given it.
                     let is_tagged = found.id.as_ref() == Some(&image)
                         && found.repo_tags.is_some_and(|tags| !tags.is_empty());
@@ -334,6 +344,27 @@ mod tests {
         let wanted = wanted.map(|(image, when)| (image.to_owned(), when)).into();
         assert_eq!(unneeded(&wanted, &BTreeSet::new()), ["r/web:1", "r/web:2", "r/web:3"]);
         assert_eq!(unneeded(&wanted, &["r/web:2".to_owned()].into()), ["r/web:1", "r/web:3"]);
+    }
+
+    #[tokio::test]
+    async fn a_release_whose_replica_is_still_stopping_is_one_of_the_last_two() {
+        let place = tempfile::tempdir().unwrap();
+        let images = Images::new(place.path(), MAX_USED);
+        // The first release was stopped after the second had started.
+        for image in ["r/app:2", "r/app:1", "r/app:3"] {
+            images.fetched(image).await;
+        }
+        let engine = scripted(|call| match call.strip_prefix("GET /images/") {
+            Some(rest) => {
+                (200, json!({ "Id": rest.strip_suffix("/json").map(|name| format!("id of {name}")) }))
+            }
+            None if call.starts_with("GET /containers/json") => {
+                (200, json!([{ "ImageID": "id of r/app:2" }, { "ImageID": "id of r/app:3" }]))
+            }
+            None => (200, json!([])),
+        });
+        assert_eq!(engine.remove_unneeded(&images, None).await.unwrap(), 1);
+        assert_eq!(images.fetched_as("r/app:1"), None);
     }
 
     #[tokio::test]
