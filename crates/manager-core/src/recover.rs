@@ -243,11 +243,41 @@ impl Manager {
         let has_service = |name: &str| store.services_with(name).any(|it| it.job.is_none());
         let moved = moved.chain(of_crons.filter(|name| is_new(name) && is_known(name) && !has_service(name)));
         let moved = moved.filter(|name| cluster.settings.volume_homes.get(*name) != Some(&node));
+        let moved = moved.chain(self.may_have_left(node, hello));
         let volume_homes: BTreeMap<_, _> = moved.map(|name| (name.to_owned(), UNKNOWN_HOME)).collect();
         if !volume_homes.is_empty() {
             let settings = ClusterSettings { volume_homes, ..cluster.settings.clone() };
             self.propose_own(Command::SetSettings(settings), Purpose::Nobody);
         }
+    }
+
+    /// The volumes whose one writer a node has forgotten, and of which another node had a copy.
+    /// A move to that one shows nowhere else while no replica is there, and the next release would
+    /// start here.
+    fn may_have_left(&self, node: NodeId, hello: &Hello) -> Vec<&str> {
+        let store = &self.store;
+        let is_forgotten = |task: &&Task| {
+            !task.observed.state.is_terminal()
+                && hello.reports.iter().all(|report| report.task != task.id)
+                && hello.writers.iter().all(|(writer, _)| *writer != task.id)
+        };
+        let is_single = |service: &&Service| {
+            matches!(service.spec.mode, Mode::Replicated(0 | 1)) && service.job.is_none()
+        };
+        let tasks = store.tasks_on_node(node).filter(is_forgotten);
+        let services = tasks.filter_map(|task| store.service(task.service)).filter(is_single);
+        let mounts = services.flat_map(|service| &service.spec.template.container.mounts);
+        let has_copy =
+            |name: &&str| store.nodes().any(|it| it.id != node && it.facts.volumes.contains(*name));
+        let is_named_elsewhere = |name: &str| {
+            let home = store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(name));
+            home.is_some_and(|home| *home != node)
+        };
+        mounts
+            .filter_map(Mount::exclusive_volume)
+            .filter(has_copy)
+            .filter(|it| !is_named_elsewhere(it))
+            .collect()
     }
 
     /// Whether leases and backups wait until all nodes had time to connect. A node that was lost

@@ -68,7 +68,7 @@ pub(crate) struct Hello {
     pub(crate) fence: Option<Fence>,
     pub(crate) hash: u64,
     incarnation: Option<Incarnation>,
-    reports: Vec<TaskReport>,
+    pub(crate) reports: Vec<TaskReport>,
     run: u64,
     pub(crate) writers: Vec<(TaskId, String)>,
 }

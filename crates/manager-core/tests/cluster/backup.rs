@@ -212,6 +212,30 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
 }
 
 #[test]
+fn a_writer_that_was_replaced_is_not_released_anew_while_another_node_has_an_older_copy() {
+    for (has_copy, is_replaced) in [(true, true), (true, false), (false, true)] {
+        let (mut world, other) = volume_moves::world(97);
+        if has_copy {
+            world.agents.get_mut(&other).expect("known").volumes = vec!["data".into()];
+            let facts = world.agents[&other].facts();
+            world.say(other, AgentMessage::Facts(facts));
+        }
+        world.run_for(Duration::from_secs(5));
+        let made = make(&mut world);
+        assert_eq!(made.state.node(other).expect("known").facts.volumes.contains("data"), has_copy);
+        // As for a move to that node, which has no replica to show for it at the restore.
+        if is_replaced {
+            world.admin(Request::ScaleServices(vec![("db".into(), 0)]));
+            world.until("its end", |world| world.agents.values().all(|agent| agent.held.is_empty()));
+        }
+        let member = bring_back(&mut world, &made);
+        world.run_for(Duration::from_secs(15));
+        let home = world.store(member).cluster().expect("known").settings.volume_homes.get("data").copied();
+        assert_eq!(home == Some(model::cluster::UNKNOWN_HOME), has_copy && is_replaced);
+    }
+}
+
+#[test]
 fn a_volume_that_only_a_cron_mounts_is_doubted_too() {
     let (mut world, other) = volume_moves::world(95);
     let mut job = (*world.store(ONE).service_by_name("db").expect("declared").spec).clone();
