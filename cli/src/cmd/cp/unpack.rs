@@ -152,10 +152,19 @@ fn one(mut entry: Entry<'_, impl Read>, top: Option<&OsStr>, into: &Path) -> io:
     }
     let place = into.join(&name);
     place.parent().map_or(Ok(()), fs::create_dir_all)?;
-    let Unpacked::File(file) = entry.unpack(&place).map_err(with_cause)? else { return Ok(()) };
-    // NFS tells of an exceeded quota only now, and dropping the file would ignore that.
-    nix::unistd::close(file)
-        .map_err(|error| io::Error::other(format!("{name:?}: {}", io::Error::from(error))))
+    // It takes the place of an older one only when it is whole.
+    let part = place.with_file_name(format!(".orchctl-{}.part", std::process::id()));
+    let written = entry.unpack(&part).map_err(with_cause).and_then(|unpacked| {
+        // NFS tells of an exceeded quota only now, and dropping the file would ignore that.
+        if let Unpacked::File(file) = unpacked {
+            nix::unistd::close(file)?;
+        }
+        fs::rename(&part, &place)
+    });
+    written.map_err(|error| {
+        let _ = fs::remove_file(&part);
+        io::Error::other(format!("{name:?}: {error}"))
+    })
 }
 
 /// The library makes no room for one, follows an original that is a symbolic link, and looks for
@@ -238,6 +247,19 @@ mod tests {
         }
         let failure = unpack(&archive(&[(EntryType::Regular, "h", "")])[..], "/h", here.path()).unwrap_err();
         assert!(failure.message.contains("os error"), "{failure}");
+    }
+
+    #[test]
+    fn a_copy_that_is_cut_off_leaves_the_file_of_before() {
+        let here = tempfile::tempdir().unwrap();
+        let file = here.path().join("dump.sql");
+        fs::write(&file, "of yesterday").unwrap();
+        let whole = archive(&[(EntryType::Regular, "dump.sql", "of today")]);
+        for to in [here.path(), &file] {
+            unpack(&whole[..512 + 4], "/dump.sql", to).unwrap_err();
+            assert_eq!(fs::read_to_string(&file).unwrap(), "of yesterday");
+            assert_eq!(fs::read_dir(here.path()).unwrap().count(), 1);
+        }
     }
 
     #[test]
