@@ -2,6 +2,8 @@
 
 mod export;
 
+use std::collections::BTreeSet;
+
 use model::{
     audit::{Link, Record, Verdict},
     request::{ClusterStatus, Request},
@@ -14,7 +16,7 @@ use crate::{
     args::{AuditCommand, AuditLs},
     client::Client,
     exit::{Code, Failure},
-    output::{age, audit, json, select::Rows},
+    output::{self, age, audit, json, select::Rows},
 };
 
 /// How often reading begins anew because records went meanwhile.
@@ -45,6 +47,9 @@ pub async fn run(session: &Session, command: AuditCommand) -> Result<Code, Failu
         AuditCommand::Ls(wanted) => {
             let chain = read(&session.client()?).await?;
             let records = chosen(&chain.records, &wanted, age::now())?;
+            if let Some(hint) = wanted.object.as_deref().and_then(|it| unknown_kind(&chain.records, it)) {
+                output::warn(hint);
+            }
             let number = |record: &&Record| record.number.to_string();
             session.list(&wanted.list, &records, number, || audit::records(&records))?;
         }
@@ -161,6 +166,17 @@ fn concerns(record: &Record, object: &str) -> bool {
         Some((kind, name)) if kind == record.kind => named(name),
         _ => record.kind == object || named(object),
     }
+}
+
+/// What is said of a `KIND/NAME` whose kind no record has: `svc/web` would read as "nobody has
+/// touched it".
+fn unknown_kind(records: &[Record], object: &str) -> Option<String> {
+    let (kind, _) = object.split_once('/')?;
+    if records.iter().any(|record| record.kind == kind || concerns(record, object)) {
+        return None;
+    }
+    let kinds = Vec::from_iter(records.iter().map(|record| record.kind.as_str()).collect::<BTreeSet<_>>());
+    Some(format!("--object: no record is of the kind \"{kind}\"; they are of {}", kinds.join(", ")))
 }
 
 fn ended(verdict: Verdict, word: &str) -> bool {

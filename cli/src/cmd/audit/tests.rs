@@ -101,6 +101,8 @@ fn records_are_chosen_by_who_object_verdict_age_and_number() {
     assert_eq!((of("ann"), of("operator ann"), of("operator"), of("an")), (2, 1, 2, 0));
     let about = |object: &str| count(AuditLs { object: Some(object.into()), ..all_of(&all) });
     assert_eq!((about("service"), about("db"), about("service/web"), about("node/web")), (1, 1, 1, 0));
+    let hint = unknown_kind(&records, "svc/web").expect("a short name is no kind of a record");
+    assert!(hint.ends_with("certificate, node, service") && unknown_kind(&records, "node/web").is_none());
     let ended = |verdict: &str| count(AuditLs { verdict: Some(verdict.into()), ..all_of(&all) });
     assert_eq!((ended("accepted"), ended("refused"), ended("denied"), ended("frozen")), (2, 1, 1, 0));
     let since = |seconds| count(AuditLs { since: Some(Duration::from_secs(seconds)), ..all_of(&all) });
