@@ -528,7 +528,7 @@ fn standby(store: &Store, service: &Service) -> Option<String> {
     let tasks = store.replicas_of_service(service.id).filter(|task| task.stands_by()).count();
     let rollout =
         service.rollout.as_ref().filter(|rollout| tasks > 0 && rollout.state != RolloutState::RollingBack)?;
-    let left = (rollout.since + service.spec.update.standby).since(store.time()).as_secs();
+    let left = (rollout.since + service.spec.update.standby_time()).since(store.time()).as_secs();
     let until = if rollout.state.is_under_way() { String::new() } else { format!(" for {left} s more") };
     let active = store.replicas_of_service(service.id).filter(|task| task.is_active()).count();
     let whose = if tasks < active { " for these" } else { "" };

@@ -137,7 +137,7 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
         RolloutState::Updating | RolloutState::AwaitingPromotion | RolloutState::RollingBack => Ok(None),
         RolloutState::RolledBack => Err("the rollback is over".into()),
         RolloutState::Paused | RolloutState::Done => {
-            let until = rollout.since + service.spec.update.standby;
+            let until = rollout.since + service.spec.update.standby_time();
             if until > pass.now { Ok(Some(until)) } else { Err("no rollback has come in time".into()) }
         }
     }

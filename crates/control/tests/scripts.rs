@@ -498,6 +498,8 @@ fn plain(name: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     spec.update.monitor = Duration::ZERO;
     spec.update.order = UpdateOrder::StopFirst;
+    // As if it had a published port.
+    spec.update.standby = Some(spec.update.standby_time());
     spec.template.container.image = "app:1".into();
     spec.template.container.drain = Some(Duration::ZERO);
     spec
@@ -640,7 +642,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             spec.template.container.probes.readiness = Some(model::probe::Probe::of(check));
         }
         "needs" => spec.needs = value.split(',').map(Into::into).collect(),
-        "standby" => spec.update.standby = duration(value, at),
+        "standby" => spec.update.standby = Some(duration(value, at)),
         "monitor" => spec.update.monitor = duration(value, at),
         "restart-delay" => spec.template.restart.delay = duration(value, at),
         "deadline" => spec.update.progress_deadline = duration(value, at),

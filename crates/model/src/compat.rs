@@ -54,7 +54,7 @@ pub fn unknown_to_old_client(spec: &ServiceSpec) -> Option<&'static str> {
     let others = first([
         (container.mounts.iter().any(|mount| mount.cache), "a volume that is a cache"),
         (container.mounts.iter().any(|mount| mount.shared), "a volume that is shared"),
-        (spec.update.standby != UpdatePolicy::default().standby, "another time to stand by"),
+        (spec.update.standby.is_some(), "another time to stand by"),
         (!spec.needs.is_empty(), "a service that needs others"),
         (probes.remedy.is_some() || probes.restart_after.is_some(), "what helps a replica that is not ready"),
         (probes.warm_up.is_some(), "a warm-up"),

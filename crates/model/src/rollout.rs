@@ -70,7 +70,11 @@ impl ServiceSpec {
         let has_memory = old.resources.memory() > 0;
         // A GPU is too dear to wait for a rollback.
         let has_devices = !old.counted.is_empty();
-        !self.update.standby.is_zero()
+        // A worker fetches its work itself: out of every route it would go on with the old code.
+        let is_served = !self.ports.is_empty() || !old.ports.is_empty() || old.probes.readiness.is_some();
+        let is_asked_for = self.update.standby.is_some() || old.on_standby.is_some();
+        !self.update.standby_time().is_zero()
+            && (is_served || is_asked_for)
             && side_by_side
             && is_safe
             && same_secrets
@@ -270,9 +274,17 @@ pub struct UpdatePolicy {
     /// Such a part of a new replica's requests may be seen to fail by routers while it is watched, in percent; 100 = all.
     pub max_errors: Share,
     /// How long the replicas of the release before run on beside the new ones, so that a rollback takes no start; zero = not.
+    /// `None` = 10 min if they have a published port, a readiness probe or an `on_standby` hook, else not.
     /// Only where that is safe; see [`ServiceSpec::keeps_standby_of`].
-    #[serde(skip_serializing_if = "is_usual_standby")]
-    pub standby: Duration,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Duration>,
+}
+
+impl UpdatePolicy {
+    /// How long replicas stand by, where they do.
+    pub fn standby_time(&self) -> Duration {
+        self.standby.unwrap_or(STANDBY)
+    }
 }
 
 impl Default for UpdatePolicy {
@@ -291,17 +303,13 @@ impl Default for UpdatePolicy {
             history: 10,
             pre_deploy: None,
             max_errors: Share::Percent(25),
-            standby: STANDBY,
+            standby: None,
         }
     }
 }
 
 /// How long replicas stand by where nothing else is said.
 const STANDBY: Duration = Duration::from_secs(600);
-
-fn is_usual_standby(standby: &Duration) -> bool {
-    *standby == STANDBY
-}
 
 /// How far a rollout has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -469,6 +477,10 @@ display_as_stored!(RolloutStep);
 mod tests {
     use super::*;
     use crate::container::{Mount, MountSource, PortSpec};
+    use crate::{
+        probe::{Check, Diagnosis, DiagnosisBy, Probe},
+        route::IngressPort,
+    };
 
     #[test]
     fn a_share_reads_back_and_rounds_to_the_safe_side() {
@@ -484,10 +496,34 @@ mod tests {
     }
 
     #[test]
+    fn a_worker_stands_by_only_if_that_is_asked_for() {
+        let keeps = |change: fn(&mut ServiceSpec)| {
+            let mut spec = ServiceSpec::default();
+            spec.template.container.resources.memory_limit = 1 << 30;
+            spec.template.container.probes.liveness = Some(Probe::of(Check::Tcp(80)));
+            change(&mut spec);
+            spec.keeps_standby_of(&spec.template.container)
+        };
+        assert!(!keeps(|_| {}));
+        assert!(keeps(|spec| spec.ports.push(IngressPort {
+            published: 80,
+            target: 80,
+            http: None,
+            proxy_protocol: false
+        })));
+        assert!(keeps(|spec| spec.update.standby = Some(STANDBY)));
+        assert!(keeps(|spec| {
+            let by = DiagnosisBy::Exec(vec!["pause".into()]);
+            spec.template.container.on_standby = Some(Diagnosis { by, within: Duration::ZERO });
+        }));
+    }
+
+    #[test]
     fn replicas_stand_by_only_where_that_is_safe() {
         let old = || {
             let mut container = ContainerSpec::default();
             container.resources.memory_limit = 1 << 30;
+            container.probes.readiness = Some(Probe::of(Check::Tcp(80)));
             container
         };
         let keeps = |change: fn(&mut ServiceSpec)| {
@@ -502,7 +538,7 @@ mod tests {
             !ServiceSpec::default().keeps_standby_of(&ContainerSpec::default()),
             "nobody said how much it needs"
         );
-        assert!(!keeps(|next| next.update.standby = Duration::ZERO));
+        assert!(!keeps(|next| next.update.standby = Some(Duration::ZERO)));
         assert!(!keeps(|next| next.update.order = UpdateOrder::StopFirst));
         assert!(!keeps(|next| next.template.container.secrets.push(crate::item::FileMount::default())));
         let mut joined = ServiceSpec::default();

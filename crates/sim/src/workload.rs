@@ -347,7 +347,7 @@ impl Workload {
         let mut template = self.template(tag);
         if let Some(rng) = &mut self.standby {
             template.container.resources.memory_limit = 64 << 20;
-            update.standby = rng.span(2_000, 60_000);
+            update.standby = Some(rng.span(2_000, 60_000));
             // Only these keep the replicas that they replace.
             if rng.permille(600) {
                 update.order = UpdateOrder::StartFirst;

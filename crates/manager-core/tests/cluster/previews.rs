@@ -60,7 +60,7 @@ fn a_preview_names_exactly_the_replicas_that_the_change_replaces_and_stops() {
     }
     let mut first = spec("web", 3);
     first.update.monitor = Default::default();
-    first.update.standby = Default::default();
+    first.update.standby = Some(Default::default());
     world.admin(Request::CreateService(Arc::new(first)));
     let id = world.store(ONE).service_by_name("web").expect("made").id;
     world.until("it runs", |world| is_settled(world, id));

@@ -24,6 +24,7 @@ fn released(replicas: u32) -> World {
     (spec.update.order, spec.template.container.resources.memory_reserve) =
         (UpdateOrder::StartFirst, 1 << 20);
     spec.update.parallelism = replicas;
+    spec.update.standby = Some(spec.update.standby_time());
     world.admin(Request::CreateService(spec.clone().into()));
     world.until("it runs", |world| {
         tasks(world).filter(|task| task.observed.state == TaskState::Running).count() == replicas as usize

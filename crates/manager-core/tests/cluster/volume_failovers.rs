@@ -466,6 +466,7 @@ fn replica_that_stands_by_holds_up_no_failover_to_a_secondary() {
     reserve(&mut world, "db", own, memory / 4 * 3);
     let mut web = tied_to("web", other, memory / 5);
     web.update.order = UpdateOrder::StartFirst;
+    web.update.standby = Some(web.update.standby_time());
     world.admin(Request::CreateService(web.clone().into()));
     runs_on(&mut world, "web", other);
     let expected = world.store(ONE).service_by_name("web").expect("declared").generation;

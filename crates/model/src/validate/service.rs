@@ -179,7 +179,7 @@ fn update(problems: &mut Problems, path: &str, policy: &UpdatePolicy) {
             ("delay", policy.delay, DAY),
             ("monitor", policy.monitor, DAY),
             ("progress_deadline", deadline, DAY),
-            ("standby", policy.standby, DAY),
+            ("standby", policy.standby_time(), DAY),
         ],
     );
     problems.ensure(deadline >= Duration::from_secs(1), format!("{path}.progress_deadline"), || {
