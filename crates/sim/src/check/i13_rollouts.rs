@@ -123,12 +123,15 @@ fn under_way(service: &Service) -> Option<(ClusterTime, RolloutState)> {
     going.then_some((rollout.started, rollout.state))
 }
 
-/// Whether no replica has the release yet, and a paused node may be why: it has until its deadline.
+/// Whether a paused node may be why no replica has the release yet, or has a former one that is not
+/// healthy and so is not passed over. The release has until its deadline then.
 fn waits_for_paused_node(store: &Store, service: &Service) -> bool {
-    store.nodes().any(|node| node.spec.availability == Availability::Pause)
-        && !store
-            .replicas_of_service(service.id)
-            .any(|task| task.is_active() && task.template == service.template)
+    let active = || store.replicas_of_service(service.id).filter(|task| task.is_active());
+    store.nodes().filter(|node| node.spec.availability == Availability::Pause).any(|node| {
+        let mut former = active().filter(|task| task.template != service.template);
+        active().all(|task| task.template != service.template)
+            || former.any(|task| task.node == Some(node.id) && !task.observed.is_healthy())
+    })
 }
 
 fn look_of(store: &Store, service: &Service) -> u64 {
