@@ -3,6 +3,7 @@
 #
 # A commit is acknowledged when the secondary has received it, however long that takes. With a short
 # --rpl-semi-sync-master-timeout the primary goes on without one, and a failover can lose commits.
+# Options for the server come after `primary` or `secondary`.
 set -eu
 data=/data/mariadb
 MYSQL_PWD=$(cat /run/secrets/db-password)
@@ -11,6 +12,16 @@ password=$(printf %s "$MYSQL_PWD" | sed "s/['\\\\]/&&/g")
 
 own() { mariadb --no-defaults --user=root --socket=/tmp/mariadb.sock --skip-column-names "$@"; }
 primary() { mariadb --no-defaults --user=root --host=primary --skip-column-names "$@"; }
+# Written as a statement, a row may be larger than the server's usual limit. One that fails is not
+# printed: it is data. Clients that do not know a --loose option go on without it.
+load() {
+    own -e 'SET GLOBAL max_allowed_packet = 1073741824' </dev/null
+    own --max-allowed-packet=1G --loose-skip-print-query-on-error
+}
+dump() {
+    exec mariadb-dump --no-defaults --user=root --max-allowed-packet=1G --routines --events \
+        --loose-dump-history "$@"
+}
 has_applied() { [ "$(own -e "SELECT MASTER_GTID_WAIT('$1', 300)")" = 0 ]; }
 
 # With a full disk Slave_running stays ON while the server waits for room, and all commits with it.
@@ -42,6 +53,33 @@ SQL
         --init-file=/tmp/init.sql --skip-name-resolve --skip-slave-start --log-basename=db "$@"
 }
 
+# The ids of the primary's sessions whose state is like this.
+sessions() { primary -e "SELECT id FROM information_schema.processlist WHERE state LIKE '$1'"; }
+
+# Dumps the primary to /data/dump.part. Meanwhile its writes wait for a secondary, and all but plain
+# ones of InnoDB keep locks for which the dump would wait in turn.
+copy() {
+    set -- --host=primary --all-databases --master-data --gtid --flush-privileges
+    others=$(primary -e "SET lock_wait_timeout = 1; SELECT count(*) FROM information_schema.tables
+        WHERE engine <> 'InnoDB'
+        AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')")
+    if [ "$others" = 0 ]; then
+        dump "$@" --single-transaction >/data/dump.part &
+        while kill -0 $! 2>/dev/null; do
+            [ -z "$(sessions 'Waiting for table%lock')" ] || kill $! || :
+            sleep 0.5
+        done
+        if wait $!; then return; fi
+    fi
+    echo "the primary is locked for the copy; writes that wait already end with an error" >&2
+    dump "$@" --lock-all-tables >/data/dump.part &
+    while kill -0 $! 2>/dev/null; do
+        for id in $(sessions 'Waiting for semi-sync ACK%'); do primary -e "KILL $id" || :; done
+        sleep 0.5
+    done
+    wait $!
+}
+
 # Copies the primary unless that is done, follows it, and says when it has caught up.
 follow() {
     until own -e 'DO 1' 2>/dev/null; do sleep 0.2; done
@@ -52,11 +90,10 @@ CHANGE MASTER TO master_host = 'primary', master_user = 'root',
     master_password = '$password', master_use_gtid = slave_pos, master_connect_retry = 1;
 SQL
     if [ ! -e /data/copied ]; then
-        mariadb-dump --no-defaults --user=root --host=primary --all-databases --routines --events \
-            --single-transaction --master-data --gtid --flush-privileges >/data/dump.part
+        copy
         # Only from here on are the files overwritten, and worth nothing if that is cut short.
         mv /data/dump.part /data/dump.sql
-        own </data/dump.sql
+        load </data/dump.sql
         rm /data/dump.sql
         touch /data/copied
     fi
@@ -73,20 +110,22 @@ SQL
 
 case $1 in
 primary)
+    shift
     touch /tmp/caught-up
     serve --server-id=1 --log-bin --binlog-format=row --sync-binlog=1 --expire-logs-days=3 \
-        --rpl-semi-sync-master-enabled --rpl-semi-sync-master-timeout=4000000000 <<SQL
+        --rpl-semi-sync-master-enabled --rpl-semi-sync-master-timeout=4000000000 "$@" <<SQL
 CREATE DATABASE IF NOT EXISTS app;
 SQL
     ;;
 secondary)
+    shift
     rm -f /tmp/caught-up
     # A copy that fails ends the container, and the next one tries again. It begins with nothing: no
     # server starts with files in which the copy had just dropped a table of accounts.
     [ -e /data/copied ] || [ ! -e /data/dump.sql ] || rm -rf $data
-    (sh "$0" follow || kill $$) &
+    (sh "$0" follow || { echo "it cannot follow its primary, and ends" >&2; kill $$; }) &
     serve --server-id=2 --read-only --rpl-semi-sync-slave-enabled --slave-net-timeout=5 \
-        --rpl-semi-sync-slave-kill-conn-timeout=1 </dev/null
+        --rpl-semi-sync-slave-kill-conn-timeout=1 "$@" </dev/null
     ;;
 follow) follow ;;
 ready)
@@ -103,15 +142,17 @@ complete)
     has_applied "$received" || { echo "it does not apply what it has received" >&2; exit 1; }
     ;;
 dump)
-    exec mariadb-dump --no-defaults --user=root --socket=/tmp/mariadb.sock --single-transaction \
-        --routines --events --databases app
+    own -e "SELECT CONCAT('a dump keeps six digits of a FLOAT, and there are ', count(*), ' such columns')
+        FROM information_schema.columns WHERE table_schema = 'app' AND data_type = 'float'
+        AND numeric_scale IS NULL HAVING count(*) > 0" >&2
+    dump --socket=/tmp/mariadb.sock --single-transaction --databases app
     ;;
-restore) own ;;
+restore) load ;;
 verify)
     until own -e 'DO 1' 2>/dev/null; do sleep 1; done
     # It has no network, so no secondary would ever acknowledge a commit.
     own -e 'SET GLOBAL rpl_semi_sync_master_enabled = OFF'
-    own
+    load
     own -e "SELECT CONCAT(count(*), ' tables') FROM information_schema.tables WHERE table_schema = 'app'"
     ;;
 esac
