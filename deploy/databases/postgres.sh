@@ -1,5 +1,5 @@
 #!/bin/sh
-# PostgreSQL as a primary or its secondary; see compose.yaml.
+# PostgreSQL 15 or newer as a primary or its secondary; see compose.yaml.
 #
 # A commit is acknowledged when it is on the secondary's disk, however long that takes. Without
 # synchronous_standby_names the primary goes on alone, and a failover can lose commits.
@@ -35,6 +35,33 @@ serve() {
     server=$!
     trap 'kill -INT $server; wait $server; exit' TERM INT
     wait $server
+}
+
+# Replaces all of the database with the dump of the standard input, in one transaction. The schemas
+# go first: pg_restore cannot drop a partition's key, or a table to which a newer one refers.
+# Arguments are for pg_restore.
+restore() {
+    start=$(dd bs=1 count=5 status=none) failed=$(mktemp -u)
+    whole() { printf %s "$start" && cat; }
+    if [ "$start" != PGDMP ]; then
+        # SQL, as earlier versions of this script wrote.
+        whole | ask --quiet --single-transaction --set ON_ERROR_STOP=1 app >/dev/null
+        return
+    fi
+    {
+        cat <<'SQL'
+BEGIN;
+SET client_min_messages = error;
+SELECT format('DROP SCHEMA %I CASCADE', nspname) FROM pg_namespace
+    WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' \gexec
+CREATE SCHEMA public AUTHORIZATION pg_database_owner;
+GRANT USAGE ON SCHEMA public TO PUBLIC;
+COMMENT ON SCHEMA public IS 'standard public schema';
+SQL
+        # It writes the COMMIT, and only after a whole dump.
+        whole | pg_restore --single-transaction --clean --if-exists --file=- "$@" || touch "$failed"
+    } | ask --quiet --set ON_ERROR_STOP=1 app >/dev/null
+    [ ! -e "$failed" ]
 }
 
 # The first process of a container does not get a signal that it has no trap for: the server would
@@ -76,13 +103,14 @@ ready)
         [ "$(ask -c 'SELECT status FROM pg_stat_wal_receiver')" = streaming ]
     ;;
 complete) [ -e /tmp/caught-up ] || { echo "it has not caught up with its primary" >&2; exit 1; } ;;
-dump) exec pg_dump --clean --if-exists app ;;
-restore) exec psql --no-psqlrc --quiet --single-transaction --set ON_ERROR_STOP=1 app ;;
+dump) exec pg_dump --format=custom --compress=0 app ;;
+restore) restore ;;
 verify)
     # It has no network, so no secondary would ever acknowledge a commit.
     export PGOPTIONS='-c synchronous_commit=local'
     until sh "$0" ready; do sleep 1; done
-    sh "$0" restore >&2
+    # Roles are not in a dump.
+    restore --no-owner --no-privileges
     ask -c "SELECT count(*) || ' tables' FROM pg_stat_user_tables" app
     ;;
 esac
