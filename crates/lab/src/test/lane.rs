@@ -31,6 +31,8 @@ const FAULTS: [&str; 5] = ["scenario", "faults", "--debug", "--short", "--tries=
 const STACKS: [&str; 5] = ["scenario", "stacks", "--debug", "--short", "--tries=3"];
 /// A MariaDB is restored, moved, and fails over to its secondary.
 const DATA: [&str; 4] = ["scenario", "data", "--debug", "--short"];
+/// What the scripts of deploy/databases must not lose, with both databases.
+const CONTENTS: [&str; 4] = ["scenario", "data", "--debug", "--only=contents"];
 /// From the real programs of the previous release to these.
 const YEAR: [&str; 4] = ["scenario", "year", "--debug", "--short"];
 /// Worlds at full speed: those that once found something, and fixed ones.
@@ -268,6 +270,11 @@ pub fn all(quick: bool) -> Vec<Lane> {
             "data",
             "a MariaDB is restored, moves and fails over: no row lost, never two primaries",
             Step::Lab(&DATA),
+        ),
+        lab(
+            "contents",
+            "large rows, history and partitions come through a backup and into a new secondary",
+            Step::Lab(&CONTENTS),
         ),
         lab(
             "year",

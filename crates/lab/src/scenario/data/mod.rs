@@ -2,6 +2,7 @@
 //! What counts is rows that were acknowledged and are not there, beyond those that a failover
 //! announces; the time with two primaries; and how long nobody could write.
 
+mod contents;
 mod image;
 mod pair;
 mod single;
@@ -56,6 +57,7 @@ struct Database {
     hook: &'static str,
     read: &'static str,
     verify: &'static str,
+    contents: contents::Contents,
 }
 
 const MARIADB: Database = Database {
@@ -71,6 +73,7 @@ const MARIADB: Database = Database {
     verify: r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
   until mariadb-admin -h 127.0.0.1 ping; do sleep 1; done >&2
   mariadb && mariadb -N -e "SELECT count(*) FROM app.stored""#,
+    contents: contents::MARIADB,
 };
 const POSTGRES: Database = Database {
     name: "postgres",
@@ -85,6 +88,7 @@ const POSTGRES: Database = Database {
     verify: r#"until pg_isready -h 127.0.0.1; do sleep 1; done >&2
   psql -q -1 -v ON_ERROR_STOP=1 -U postgres app >&2 &&
   psql -U postgres -At -c "SELECT count(*) FROM stored" app"#,
+    contents: contents::POSTGRES,
 };
 
 const fn event(name: &'static str, short: bool, act: fn(&Stage) -> Result<Vec<Figure>>) -> Event<Stage> {
@@ -94,13 +98,14 @@ const fn event(name: &'static str, short: bool, act: fn(&Stage) -> Result<Vec<Fi
 const DEAF: Fault = Fault::Cut(Some(Direction::ToHost));
 const MUTE: Fault = Fault::Cut(Some(Direction::FromHost));
 
-const EVENTS: [Event<Stage>; 13] = [
+const EVENTS: [Event<Stage>; 14] = [
     event("table dropped", true, Stage::drop_table),
     event("moved", true, Stage::relocate),
     event("full disks", false, Stage::fill_disks),
     event("node lost, with a backup", false, Stage::lose_node),
     event("5 GB", false, Stage::large),
     event("pair: table dropped", true, Stage::drop_table_of_pair),
+    event("pair: unusual contents", false, Stage::keep_contents),
     event("pair: new password", false, Stage::change_password),
     event("pair: primary's agent paused", true, |stage| stage.fail_over("primary", Fault::AgentPaused)),
     event("pair: primary's power cut", false, |stage| stage.fail_over("primary", Fault::PowerCut)),

@@ -18,7 +18,7 @@ use super::super::writer::{Writer, longest_pause};
 use super::{PASSWORD, RECOVERY, Stage};
 
 /// Between two looks, each of which costs a process.
-const LOOK: Duration = Duration::from_millis(500);
+pub const LOOK: Duration = Duration::from_millis(500);
 
 /// What happens to a node.
 #[derive(Clone, Copy)]
@@ -31,7 +31,7 @@ pub enum Fault {
 }
 
 /// Asks at the published port, of one node after the other while they fail.
-struct Client {
+pub struct Client {
     /// With the programs of the databases.
     root: PathBuf,
     line: &'static str,
@@ -42,7 +42,7 @@ struct Client {
 }
 
 impl Client {
-    fn ask(&mut self, statement: &str) -> Result<String> {
+    pub fn ask(&mut self, statement: &str) -> Result<String> {
         let mut command = Command::new("timeout");
         command.args([&self.patience.as_secs().to_string(), "chroot"]).arg(&self.root).args([
             "/bin/sh",
@@ -61,12 +61,9 @@ impl Stage {
     pub fn fail_over(&self, role: &str, fault: Fault) -> Result<Vec<Figure>> {
         let (stack, witness) = self.pair()?;
         let node = self.place(&format!("{stack}_{role}"), None)?;
-        let (mut client, first) = (self.client(), self.first_number());
-        if role == "secondary" {
-            // As a pool whose connections all wait for their commits: no later write releases them.
-            let primary = self.place(&format!("{stack}_primary"), None)?;
-            (client.nodes, client.patience) = (vec![primary.address().to_string()], RECOVERY * 2);
-        }
+        // As a pool whose connections all wait for their commits: no later write releases them.
+        let mut client = if role == "secondary" { self.patient_client()? } else { self.client() };
+        let first = self.first_number();
         let insert = move |number| client.ask(&format!("insert into stored values ({})", first + number));
         let writer = Writer::start(&self.cluster, insert);
         let (began, _) = writer.accepted(Instant::now() + Duration::from_secs(1), RECOVERY)?;
@@ -91,19 +88,31 @@ impl Stage {
 
     /// A verified backup of the primary, a mistake, and the way back, as the page has them.
     pub fn drop_table_of_pair(&self) -> Result<Vec<Figure>> {
-        let (ctl, volume) = (self.cluster.ctl(), format!("{}_primary", self.pair()?.0));
+        self.pair()?;
         let row = self.first_number();
         self.insist(&format!("insert into stored values ({row})"))?;
-        let commands = ["--hook", "sh /database.sh dump", "--verify", "sh /database.sh verify"];
-        ctl.ok(&[&["volume", "set", &volume], &commands[..]].concat())?;
         let began = Instant::now();
-        let made = ctl.ok(&["volume", "backup", &volume, "--timeout", "4m"])?;
+        let made = self.back_up_pair()?;
         let verified = Figure::new("backed up and verified in", began.elapsed());
         ensure!(made.contains("1 tables"), "{made}");
         self.insist("drop table if exists stored")?;
-        ctl.ok(&["volume", "restore", &volume, "--hook", "sh /database.sh restore", "--confirm", &volume])?;
+        self.restore_pair()?;
         self.note(&[row], &self.insist("select number from stored")?);
         Ok(vec![verified])
+    }
+
+    /// Makes a verified backup of the primary; what is said of it.
+    pub fn back_up_pair(&self) -> Result<String> {
+        let (ctl, volume) = (self.cluster.ctl(), format!("{}_primary", self.pair()?.0));
+        let commands = ["--hook", "sh /database.sh dump", "--verify", "sh /database.sh verify"];
+        ctl.ok(&[&["volume", "set", &volume], &commands[..]].concat())?;
+        ctl.ok(&["volume", "backup", &volume, "--timeout", "4m"])
+    }
+
+    /// Restores the primary's newest backup.
+    pub fn restore_pair(&self) -> Result<String> {
+        let (ctl, volume) = (self.cluster.ctl(), format!("{}_primary", self.pair()?.0));
+        ctl.ok(&["volume", "restore", &volume, "--hook", "sh /database.sh restore", "--confirm", &volume])
     }
 
     /// The secret gets a new value, and then the one that the other events know. A row is
@@ -126,7 +135,7 @@ impl Stage {
     }
 
     /// The stack's name and the directory in which primaries note their starts; deploys it once.
-    fn pair(&self) -> Result<(String, PathBuf)> {
+    pub fn pair(&self) -> Result<(String, PathBuf)> {
         let stack = format!("{}-pair", self.database.name);
         let witness = self.cluster.dir().join(&stack);
         if !witness.exists() {
@@ -157,7 +166,13 @@ impl Stage {
         }
     }
 
-    fn insist(&self, statement: &str) -> Result<String> {
+    /// A client at the primary's node that outwaits a new secondary.
+    pub fn patient_client(&self) -> Result<Client> {
+        let primary = self.place(&format!("{}_primary", self.pair()?.0), None)?;
+        Ok(Client { nodes: vec![primary.address().to_string()], patience: RECOVERY * 2, ..self.client() })
+    }
+
+    pub fn insist(&self, statement: &str) -> Result<String> {
         self.insist_with(PASSWORD, statement)
     }
 
