@@ -99,9 +99,13 @@ async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
     if socket::tune(&socket).is_err() {
         return;
     }
+    // Whichever of its addresses the container's routes have chosen, it asks in this network.
+    let beside = proxy.table.load().address_beside(source, (*meant.ip()).into());
+    let asker = SocketAddr::from((beside.unwrap_or(source), asker.port()));
     let own = proxy.table.load().calls_itself(*meant.ip(), source).cloned();
     if let Some(own) = own {
-        if let Ok(backend) = super::dial::open_local(&proxy, own.task, own.address.into(), meant.port()).await
+        if let Ok(backend) =
+            super::dial::open_local(&proxy, own.task, own.address, meant.port(), asker.ip()).await
         {
             tcp::join(socket, backend, &[]).await;
         }

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
@@ -90,7 +90,7 @@ pub async fn open(
     client: SocketAddr,
 ) -> Result<Backend, Failure> {
     match table.reach(replica, proxy.node) {
-        Some(Reach::Local(address)) => open_local(proxy, replica.task, address.into(), port).await,
+        Some(Reach::Local(address)) => open_local(proxy, replica.task, address, port, client.ip()).await,
         Some(Reach::Remote(node)) => {
             let (stream, conn) = proxy.peers.open(node, replica.task, port, client).await?;
             stream.set_purpose(Purpose::Outbound(replica.service));
@@ -100,18 +100,30 @@ pub async fn open(
     }
 }
 
-/// Connects to a container of this node.
+/// Connects to a container of this node, in the client's network if it is in that one: a server
+/// grants by the network that a connection comes from. Otherwise at its `first` address.
 ///
 /// # Errors
 /// As [`open`].
 pub async fn open_local(
     proxy: &ProxyState,
     task: TaskId,
-    address: IpAddr,
+    first: Ipv4Addr,
     port: u16,
+    client: IpAddr,
 ) -> Result<Backend, Failure> {
     let permit = proxy.gates.pass(task).ok_or(Failure::Withdrawn)?;
-    let dialled = timeout(CONNECT, TcpStream::connect((address, port))).await;
+    let address = proxy.table.load().address_beside(first, client).unwrap_or(first);
+    let connect = async {
+        match TcpStream::connect((address, port)).await {
+            // A server that listens on its host name has only the first one.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && address != first => {
+                TcpStream::connect((first, port)).await
+            }
+            connected => connected,
+        }
+    };
+    let dialled = timeout(CONNECT, connect).await;
     let socket = dialled.map_err(|_| Failure::Unreachable)?.map_err(|error| {
         warn_of_own_lack(&error);
         Failure::Unreachable

@@ -274,6 +274,13 @@ impl Table {
         network.contains(address) || others.into_iter().any(|other| network.contains(*other))
     }
 
+    /// The address that a container of this node has in the network of `other`.
+    pub fn address_beside(&self, container: Ipv4Addr, other: IpAddr) -> Option<Ipv4Addr> {
+        let IpAddr::V4(other) = other else { return None };
+        let network = self.networks.iter().find(|network| network.route.contains(other))?;
+        self.members.get(&container)?.iter().copied().find(|own| network.route.contains(*own))
+    }
+
     /// Who answers at an address when somebody at `source` asks: the service of a virtual address, or the one replica of a
     /// container's address. Nobody for a source outside the network.
     pub fn at_address(&self, address: Ipv4Addr, source: Ipv4Addr) -> Option<Arc<Service>> {

@@ -157,6 +157,37 @@ fn a_container_in_two_networks_finds_the_names_of_both_whichever_comes_first() {
 }
 
 #[test]
+fn a_server_in_two_networks_is_reached_in_that_of_its_client() {
+    let Some(site) = Site::start("server in both", 2) else { return };
+    for network in ["admin", "aside", "back"] {
+        site.ok(&["network", "create", network]);
+    }
+    let on = |node: usize| format!("node.hostname=={}", site.cluster.node(node).name());
+    site.create("db", 1, &["--network", "admin", "--network", "back", "--constraint", &on(1)]);
+    site.create("near", 1, &["--network", "back", "--constraint", &on(1)]);
+    site.create("far", 1, &["--network", "aside", "--network", "back", "--constraint", &on(0)]);
+    site.create("admin", 1, &["--network", "admin", "--constraint", &on(0)]);
+    let server = site.cluster.containers("db").remove(0).id;
+    for (client, network, port) in
+        [("admin", "admin", 9000), ("near", "back", 9000), ("admin", "admin", 9001)]
+    {
+        let address = told(&site, client, &["resolve", "tasks.db"]);
+        let variables = [("ADDRESS", address.trim()), ("PORT", &port.to_string()), ("VERSION", network)]
+            .map(|(name, value)| format!("--env=MIMIC_{name}={value}"));
+        let [a, b, c] = &variables;
+        site.cluster.node(1).engine().docker(&["exec", "--detach", a, b, c, &server, "/mimic"]).unwrap();
+    }
+    let reached = |client, server| told(&site, client, &["get", server, "/version"]);
+    for (client, network) in [("admin", "admin"), ("near", "back"), ("far", "back")] {
+        // In this order: on its own node a replica's address waits for that very listener.
+        for server in ["tasks.db:9000", "db:9000"] {
+            assert!(reached(client, server).contains(network), "{client} asks {server}");
+        }
+    }
+    assert!(reached("far", "db:9001").contains("admin"), "it listens on its first address alone");
+}
+
+#[test]
 fn a_replica_that_a_freeze_keeps_in_its_network_keeps_its_name_there() {
     let Some(site) = Site::start("frozen", 2) else { return };
     site.ok(&["network", "create", "old"]);

@@ -309,7 +309,8 @@ impl Exchange<'_> {
         let port = self.route.target.of(replica.task);
         // Half of the request's time stays for another replica.
         let until = self.asked.began + HANGS_SURELY.min(settings.try_timeout).min(settings.timeout / 2);
-        let client = self.arrival.client;
+        // The connection is kept for all clients, so it is not made in the network of this one.
+        let client = std::net::SocketAddr::from(([0, 0, 0, 0], 0));
         let opened = proxy.open_until(is_awaited.then_some(until), self.table, replica, port, client).await?;
         match self.route.settings.backend {
             Backend::Http1 => Ok(ReplicaConn::new(opened)),

@@ -1,6 +1,6 @@
 //! Streams that another node opens on a connection: each to one of this node's own tasks, or refused at once.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use futures_util::future::OptionFuture;
 use mesh::{
@@ -64,7 +64,7 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
     match Header::decode(&bytes) {
         Some(Header::Open { task, port, client }) if !conn.is_distrusted() => {
             tracing::trace!(%task, port, %client, node = %conn.node, "a stream");
-            carry(&proxy, task, port, &mut stream).await;
+            carry(&proxy, task, port, client.ip(), &mut stream).await;
         }
         Some(Header::Retire) => {
             conn.set_retired();
@@ -80,8 +80,8 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
     }
 }
 
-async fn carry(proxy: &ProxyState, task: TaskId, port: u16, stream: &mut PeerStream) {
-    match open(proxy, task, port).await {
+async fn carry(proxy: &ProxyState, task: TaskId, port: u16, client: IpAddr, stream: &mut PeerStream) {
+    match open(proxy, task, port, client).await {
         Ok((mut backend, service)) => {
             stream.set_purpose(Purpose::Inbound(service));
             if answer(stream, Answer::Open).await.is_ok() {
@@ -97,9 +97,14 @@ async fn carry(proxy: &ProxyState, task: TaskId, port: u16, stream: &mut PeerStr
 }
 
 /// Opens this node's own tasks and nothing else.
-async fn open(proxy: &ProxyState, task: TaskId, port: u16) -> Result<(Backend, ServiceId), Answer> {
+async fn open(
+    proxy: &ProxyState,
+    task: TaskId,
+    port: u16,
+    client: IpAddr,
+) -> Result<(Backend, ServiceId), Answer> {
     let local = proxy.table.load().local(task).cloned().ok_or(Answer::NoSuchTask)?;
-    let opened = dial::open_local(proxy, task, local.address.into(), port).await;
+    let opened = dial::open_local(proxy, task, local.address, port, client).await;
     opened.map(|backend| (backend, local.service)).map_err(|failure| match failure {
         Failure::Withdrawn => Answer::Draining,
         Failure::Unreachable | Failure::Broken | Failure::Late | Failure::Hung => Answer::Unreachable,
