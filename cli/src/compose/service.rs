@@ -358,8 +358,14 @@ fn file(
 fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     let (path, notes) = (section.at("networks"), section.notes);
     let container = &mut spec.template.container;
-    if container.hostname.as_ref().is_some_and(|own| own != name) {
-        let how = "the container's own name; others find it by that only if it is among its aliases too";
+    if let Some(own) = container.hostname.as_ref().filter(|own| *own != name) {
+        let how = match own.contains("{{") {
+            // As an alias each name would lead to all replicas.
+            true => {
+                "the container's own name, by which nobody finds it: declare one service for each member of a cluster"
+            }
+            false => "the container's own name; others find it by that only if it is among its aliases too",
+        };
         notes.remark(&section.at("hostname"), Verdict::Mapped(how.into()));
     }
     let mut also = vec![name.to_owned()];

@@ -664,6 +664,8 @@ services:
     assert_eq!(container.env["DB"], "lab_db:5432");
     assert_eq!(container.env["OWN"], r#"{{ index .Values "port" }} {{ .Task.Slot }} {{"#);
     assert_eq!(container.hostname.as_deref(), Some("web-{{.Task.Slot}}"));
+    let told = verdict(&stack, "services.web.hostname");
+    assert!(matches!(told, Verdict::Mapped(how) if how.contains("one service for each member")), "{told:?}");
     let slots =
         "services: { db: { image: 'db:1', volumes: ['d:/d'] } }\nvolumes: { d: { name: 'd{{.Task.Slot}}' } }";
     assert!(stack_of(slots).unwrap_err().to_string().contains("max_replicas_per_node"));
