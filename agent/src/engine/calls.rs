@@ -401,13 +401,26 @@ impl Engine {
         Ok(seconds.map_or(DEFAULT_GRACE, Duration::from_secs))
     }
 
-    async fn stop(&self, container: &str, grace: Option<Duration>) -> Outcome {
+    async fn stop(&self, container: &str, mut grace: Option<Duration>) -> Outcome {
         let client = self.client().await.map_err(using)?;
+        if let Some(ago) = self.signalled_before(&client, container).await {
+            let whole = match grace {
+                Some(grace) => grace,
+                None => self.own_grace(container).await?,
+            };
+            let left = whole.saturating_sub(ago);
+            let is_over = tokio::time::timeout(left, self.until_ended(container)).await.is_err();
+            // A wait that broke must not cost the rest of the grace.
+            grace = Some(if is_over { Duration::ZERO } else { left });
+        }
         let mut options = StopContainerOptionsBuilder::new();
         if let Some(grace) = grace {
             options = options.t(i32::try_from(create::whole_seconds(grace)).unwrap_or(i32::MAX));
         }
-        client.stop_container(container, Some(options.build())).await.map_err(using)?;
+        tokio::select! {
+            stopped = client.stop_container(container, Some(options.build())) => stopped.map_err(using)?,
+            () = self.note_signal(&client, container) => {}
+        }
         if let Some(images) = &self.0.images
             && let Ok(found) = client.inspect_container(container, None).await
             && let Some(image) = found.config.and_then(|config| config.image)
@@ -420,6 +433,7 @@ impl Engine {
 
     async fn remove(&self, container: &str, force: bool) -> Outcome {
         let client = self.client().await.map_err(using)?;
+        self.forget_signal(container).await;
         // `v`: anonymous volumes of the image go with it; named ones stay.
         let options = RemoveContainerOptionsBuilder::new().force(force).v(true).build();
         // One that never started may have places held for it, and any may have a socket.

@@ -37,6 +37,7 @@ mod predecessor;
 mod product;
 mod raw;
 mod share;
+mod signalled;
 mod unnoticed;
 mod usage;
 mod verifier;

@@ -124,6 +124,41 @@ async fn refused(engine: &Engine, call: EngineCall) -> EngineErrorKind {
 }
 
 #[test]
+fn the_next_agent_sends_no_second_stop_signal_and_keeps_the_grace() {
+    run("one stop signal", async || {
+        let directory = tempfile::tempdir().unwrap();
+        let agent = || {
+            let mut engine = engine();
+            Arc::get_mut(&mut engine.0).unwrap().images = Some(super::Images::new(directory.path(), 100));
+            engine
+        };
+        let spec = ContainerSpec { env: [("MIMIC_IGNORE_TERM".into(), "1".into())].into(), ..mimic() };
+        let id = create(&agent(), 9, spec).await;
+        view(&agent(), EngineCall::Start { container: id.clone() }).await;
+        let said = |words| HOST.host(0).engine().docker(&["logs", &id]).unwrap().matches(words).count();
+        wait::until_true("its start", PATIENCE, || said("listening") == 1).unwrap();
+        let stop =
+            |seconds| EngineCall::Stop { container: id.clone(), grace: Some(Duration::from_secs(seconds)) };
+        let note = directory.path().join("signalled").join(&id);
+        let is_noted = async {
+            while !note.metadata().is_ok_and(|it| it.len() > 0) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        let (first, next) = (agent(), agent());
+        tokio::select! {
+            ended = first.call(stop(60)) => panic!("{ended:?}"),
+            () = is_noted => {}
+        }
+        let waited = tokio::time::timeout(Duration::from_secs(1), next.call(stop(60))).await;
+        assert!(waited.is_err() && said("SIGTERM ignored") == 1, "{waited:?}");
+        assert!(matches!(view(&next, stop(1)).await.status, ContainerStatus::Ended { .. }));
+        next.call(EngineCall::Remove { container: id.clone(), keep: None, force: true }).await.unwrap();
+        assert!(!note.exists());
+    });
+}
+
+#[test]
 fn a_container_is_made_started_stopped_and_removed() {
     run("a container's life", async || {
         let engine = engine();
