@@ -32,6 +32,7 @@ fn scripts() -> Vec<(String, String)> {
 /// The commands of a script that begin with `orchctl`, each as its words with every variable filled in.
 fn orchctl(script: &str) -> Vec<Vec<String>> {
     let script = script.replace("${ORCH_RELEASE:+", "").replace("\"}", "\"").replace("then ", "");
+    let script = script.strip_prefix("status=$(").and_then(|it| it.strip_suffix(')')).unwrap_or(&script);
     let commands = script.split(['\n', ';', '|']);
     let ours = commands.map(str::trim).filter(|command| command.starts_with("orchctl "));
     ours.map(|command| command.split_whitespace().map(filled).collect()).collect()
@@ -52,6 +53,7 @@ fn filled(word: &str) -> String {
         ("$ORCH_WAIT_BUSY", "10m"),
         ("$ORCH_RELEASE", "7"),
         ("$ORCH_KEEP_MIGRATION", "false"),
+        ("$CI_PIPELINE_ID", "1"),
         ("$CI_JOB_URL", "https://gitlab.example/mx/ispyb/-/jobs/1"),
         ("$CI_COMMIT_REF_SLUG", "branch"),
     ] {

@@ -36,6 +36,12 @@ orch:rollback:
     ORCH_ID_TOKEN_HISTORY:
       aud: $ORCH_AUDIENCE
   script:
-    - ORCH_ID_TOKEN="$ORCH_ID_TOKEN_STATUS" orchctl deploy status "$ORCH_SERVICE"
+    - status=$(ORCH_ID_TOKEN="$ORCH_ID_TOKEN_STATUS" orchctl deploy status "$ORCH_SERVICE")
+    - echo "$status"
+    - |
+      case "$status" in
+        *"#pipeline-$CI_PIPELINE_ID)"*) ;;
+        *"#pipeline-"*) : "${ORCH_RELEASE:?the newest release is of another pipeline; use its job, or name a release}" ;;
+      esac
     - orchctl service rollback "$ORCH_SERVICE" --once ${ORCH_RELEASE:+--to "$ORCH_RELEASE"} --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
     - ORCH_ID_TOKEN="$ORCH_ID_TOKEN_HISTORY" orchctl service history "$ORCH_SERVICE"

@@ -1,4 +1,4 @@
-# Build, push, deploy and roll back one service, from its own project. Include it and say three things:
+# Build, push, deploy and roll back one service, from its own project. Include it and say:
 #
 #   include:
 #     - project: it/orch
@@ -6,12 +6,16 @@
 #   variables:
 #     ORCH_SERVICE: ispyb             # the service's name in the cluster
 #     ORCH_URL: https://ispyb.example # where people look at it
+#     ORCH_ORCHCTL: registry.example/it/orchctl:0.3   # an image that has orchctl
 #
 # and two protected variables of the project:
 #
 #   ORCH_TOKEN      (masked) what `orchctl deploy-token create ispyb-ci --service ispyb --image $CI_REGISTRY_IMAGE
 #                   --allow deploy,rollback,logs` printed: it changes the image of this service and nothing else
 #   ORCH_MANAGERS   m1.example,m2.example,m3.example
+#
+# That image gets the token, so it belongs where the project's branches cannot push. GitLab runs queued
+# deployments in any order: docs/ci.md says how to keep an older one from replacing a newer one.
 #
 # docs/ci.md says what a token allows, docs/releases.md what each line does.
 
@@ -21,6 +25,7 @@ stages: [build, test, deploy, rollback, review]
 variables:
   ORCH_SERVICE: ""
   ORCH_URL: ""
+  ORCH_ORCHCTL: $CI_REGISTRY_IMAGE/orchctl:latest
   # What a deployment may take before the job gives up looking. The deployment goes on without it.
   ORCH_TIMEOUT: 30m
   # How long to wait for a deployment of somebody else.
@@ -29,7 +34,9 @@ variables:
   ORCH_CANARY: "false"
 
 .orch:
-  image: $CI_REGISTRY_IMAGE/orchctl:latest
+  image: $ORCH_ORCHCTL
+  # A project's own before_script would need its files.
+  before_script: []
   variables:
     GIT_STRATEGY: none
 
@@ -49,7 +56,8 @@ orch:build:
     reports:
       dotenv: image.env
 
-# Ends with 0 when every replica runs it, with 3 when it was rolled back; the job's log has the failed replica's last lines.
+# Ends with 0 when every replica runs it, or its canaries do and wait for a person; with 3 when it was
+# rolled back, and the job's log has the failed replica's last lines.
 orch:deploy:
   extends: .orch
   stage: deploy
@@ -59,10 +67,10 @@ orch:deploy:
   environment:
     name: production
     url: $ORCH_URL
-  # One pipeline after the other; in the cluster the second one waits for the first in any case.
+  # One job at a time; in the cluster the second one waits for the first in any case.
   resource_group: orch-$ORCH_SERVICE
   script:
-    - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
+    - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL#pipeline-$CI_PIPELINE_ID" --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
   rules:
     - if: $ORCH_CANARY == "true"
       when: never
@@ -72,12 +80,14 @@ orch:deploy:
 orch:canary:
   extends: orch:deploy
   script:
-    - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --canary 1 --soak 10m --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
+    - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL#pipeline-$CI_PIPELINE_ID" --canary 1 --soak 10m --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_COMMIT_REF_PROTECTED == "true" && $ORCH_CANARY == "true"
 
 # By hand, at any time, also while orch:deploy runs or after it failed. The last release that was
 # done before comes back, from the images on the nodes; where it is back already, nothing happens.
+# Nor when the newest release is another pipeline's, as after a deployment that was refused.
+# Frozen nodes follow when their freeze ends, or an operator says --despite-freeze.
 # First cancel the deploy jobs that GitLab has queued: the next one would replace it at once.
 # ORCH_RELEASE names an older one (`orchctl service history` lists them).
 orch:rollback:
@@ -93,7 +103,13 @@ orch:rollback:
     # "true" goes back although a release came with a migration, which stays (docs/releases.md).
     ORCH_KEEP_MIGRATION: "false"
   script:
-    - orchctl deploy status "$ORCH_SERVICE"
+    - status=$(orchctl deploy status "$ORCH_SERVICE")
+    - echo "$status"
+    - |
+      case "$status" in
+        *"#pipeline-$CI_PIPELINE_ID)"*) ;;
+        *"#pipeline-"*) : "${ORCH_RELEASE:?the newest release is of another pipeline; use its job, or name a release}" ;;
+      esac
     - orchctl service rollback "$ORCH_SERVICE" --once ${ORCH_RELEASE:+--to "$ORCH_RELEASE"} --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
     - orchctl service history "$ORCH_SERVICE"
   rules:

@@ -32,6 +32,8 @@ orch:build:
   before_script:
     # A deploy token of the project would go before the contexts file.
     - unset ORCH_TOKEN ORCH_TOKEN_FILE
+    # Without one, orchctl would take the runner's own.
+    - ': "${ORCH_CONFIG:?ORCH_CONTEXT_FILE is not set for this pipeline}"'
     - services=$(orchctl service ls --format '{{.Name}}')
     - exists() { echo "$services" | grep -Fx "$ORCH_REVIEW" >/dev/null; }
 
@@ -39,7 +41,7 @@ orch:review:
   extends: .orch-review
   needs: [orch:build]
   environment:
-    name: review/$CI_COMMIT_REF_SLUG
+    name: review/mr-$CI_MERGE_REQUEST_IID
     on_stop: orch:review:stop
     auto_stop_in: 1 week
   script:
@@ -58,7 +60,7 @@ orch:review:stop:
   extends: .orch-review
   needs: []
   environment:
-    name: review/$CI_COMMIT_REF_SLUG
+    name: review/mr-$CI_MERGE_REQUEST_IID
     action: stop
   script:
     - if exists; then orchctl service rm "$ORCH_REVIEW"; fi

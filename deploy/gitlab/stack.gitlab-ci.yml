@@ -10,7 +10,8 @@
 # It takes, as a protected variable of type File, ORCH_CONTEXT_FILE: the contexts file of a user who may change these
 # services (docs/users.md). Merge requests get no protected variable: they take ORCH_VIEWER_FILE, unprotected, the same
 # of a user who may only look. That one is not told of new values of variables, configs and secrets, nor which replicas
-# would be replaced. Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
+# would be replaced; where the files insist on a protected variable, give merge requests any value.
+# Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
 
 # A project that lists stages of its own has to keep these.
 stages: [build, test, deploy, rollback, review]
@@ -28,13 +29,16 @@ variables:
   before_script:
     # A deploy token of the project would go before the contexts file.
     - unset ORCH_TOKEN ORCH_TOKEN_FILE
+    # Without one, orchctl would take the runner's own.
+    - ': "${ORCH_CONFIG:?ORCH_CONTEXT_FILE is not set for this pipeline}"'
 
 orch:stack:diff:
   extends: .orch-stack
   stage: review
   before_script:
     - unset ORCH_TOKEN ORCH_TOKEN_FILE
-    - export ORCH_CONFIG="${ORCH_VIEWER_FILE:-$ORCH_CONTEXT_FILE}"
+    # Who may change the stack is shown its variables, and GitLab masks no former value.
+    - export ORCH_CONFIG="${ORCH_VIEWER_FILE:?is not set for this pipeline}"
   script:
     - orchctl stack diff $ORCH_COMPOSE "$ORCH_STACK"
   rules:
@@ -49,4 +53,4 @@ orch:stack:deploy:
   script:
     - orchctl stack deploy --prune --timeout "$ORCH_TIMEOUT" $ORCH_COMPOSE "$ORCH_STACK"
   rules:
-    - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
+    - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_COMMIT_REF_PROTECTED == "true"

@@ -144,7 +144,7 @@ fn who_stops_an_environment_ends_a_review_and_never_touches_production() {
         );
         stopped.insert(environment["name"].as_str().expect("a name"));
     }
-    assert_eq!(stopped, BTreeSet::from(["review/$CI_COMMIT_REF_SLUG"]));
+    assert_eq!(stopped, BTreeSet::from(["review/mr-$CI_MERGE_REQUEST_IID"]));
 }
 
 #[test]
@@ -188,10 +188,19 @@ fn review(name: &str, services: &str, code: i32) -> (Option<i32>, String) {
             esac
         }}"#
     );
+    run(
+        &job,
+        orchctl,
+        &[("ORCH_REVIEW", "web-mr-3"), ("ORCH_TOKEN", "of the project"), ("ORCH_CONFIG", "a file")],
+    )
+}
+
+/// Runs a job with a shell function for `orchctl`; its exit code and output.
+fn run(job: &Value, orchctl: String, variables: &[(&str, &str)]) -> (Option<i32>, String) {
     let lines = ["before_script", "script"].into_iter().flat_map(|key| job[key].as_array().expect("lines"));
     let script = lines.fold(orchctl, |script, line| script + "\n" + line.as_str().expect("a line"));
     let mut shell = std::process::Command::new("sh");
-    shell.args(["-ec", &script]).env("ORCH_REVIEW", "web-mr-3").env("ORCH_TOKEN", "of the project");
+    shell.args(["-ec", &script]).env_remove("ORCH_CONFIG").envs(variables.iter().copied());
     let ended = shell.output().expect("a shell");
     (ended.status.code(), String::from_utf8_lossy(&ended.stdout).trim().to_owned())
 }
@@ -205,4 +214,35 @@ fn a_review_is_made_once_keeps_the_exit_code_of_its_deployment_and_may_be_stoppe
     }
     assert_eq!(review("orch:review:stop", "web web-mr-3", 0), (Some(0), "rm".into()));
     assert_eq!(review("orch:review:stop", "web", 0), (Some(0), String::new()));
+}
+
+#[test]
+fn a_rollback_leaves_another_pipelines_release_alone_unless_one_is_named() {
+    for files in [&["orch.gitlab-ci.yml"][..], &["orch.gitlab-ci.yml", "orch-id-token.gitlab-ci.yml"]] {
+        let config = include(files);
+        // As `deploy status` shows what the deploy job has passed.
+        let deployed = |pipeline| {
+            let orchctl = r#"orchctl() { echo "web: release 5 by ci ($6) 1 min ago"; }"#.to_owned();
+            run(&job(&config, "orch:deploy"), orchctl, &[("CI_PIPELINE_ID", pipeline)]).1
+        };
+        let goes_back = |status: &str, release| {
+            let orchctl = r#"orchctl() { [ "$2" = status ] && echo "$STATUS" || echo "$2"; }"#.to_owned();
+            let variables = [("CI_PIPELINE_ID", "7"), ("STATUS", status), ("ORCH_RELEASE", release)];
+            let (code, said) = run(&job(&config, "orch:rollback"), orchctl, &variables);
+            assert_eq!(code == Some(0), said.contains("rollback"), "{said}");
+            code == Some(0)
+        };
+        assert!(goes_back(&deployed("7"), "") && goes_back("web: release 5 by ann 1 min ago", ""));
+        assert!(!goes_back(&deployed("70"), "") && goes_back(&deployed("70"), "3"));
+    }
+}
+
+#[test]
+fn no_job_takes_the_runners_own_contexts_and_no_merge_request_those_of_production() {
+    let config = include(&["orch.gitlab-ci.yml", "review.gitlab-ci.yml", "stack.gitlab-ci.yml"]);
+    for name in ["orch:stack:deploy", "orch:stack:diff", "orch:review"] {
+        let variables = [("ORCH_CONTEXT_FILE", if name.ends_with("diff") { "of production" } else { "" })];
+        let (code, said) = run(&job(&config, name), "orchctl() { echo ran; }".to_owned(), &variables);
+        assert!(code != Some(0) && said.is_empty(), "{name}: {said}");
+    }
 }
