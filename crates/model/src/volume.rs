@@ -347,8 +347,8 @@ impl VolumeSpec {
         let (name, hook) = (&self.name, self.hook_flag());
         self.scheduled().filter(|_| self.backup_suspended).map(|_| {
             format!(
-                "its scheduled backups are suspended, since it was removed, lost, restored in part or got another home; they go on after `orchctl volume restore {name}{hook}`, \
-                 or after `orchctl volume backup {name}` if the data there is right"
+                "its scheduled backups are suspended, since it was removed, lost, restored in part or got another home; they go on after `orchctl volume backup {name}` if the data there is right, \
+                 or else after `orchctl volume restore {name}{hook}`"
             )
         })
     }
