@@ -60,6 +60,14 @@ impl Problems {
         }
     }
 
+    /// A script that has to be there, and may have several lines.
+    pub(crate) fn script(&mut self, path: &str, text: &str, most: usize) {
+        let is_text = !text.contains(|letter: char| letter.is_control() && letter != '\n');
+        self.ensure(is_text && (1..=most).contains(&text.len()), path, || {
+            format!("it has 1 to {most} bytes of text")
+        });
+    }
+
     /// A text that has to be there.
     pub(crate) fn line(&mut self, path: &str, text: &str, most: usize) {
         let right = (1..=most).contains(&text.len()) && !text.contains(char::is_control);

@@ -381,9 +381,7 @@ impl Declaration for VolumeSpec {
                 problems.line("backup.hook", hook, MAX_HOOK);
             }
             if let Some(verify) = verify {
-                let is_text = !verify.contains(|letter: char| letter.is_control() && letter != '\n');
-                let right = is_text && (1..=MAX_HOOK).contains(&verify.len());
-                problems.ensure(right, "backup.verify", || format!("it has 1 to {MAX_HOOK} bytes of text"));
+                problems.script("backup.verify", verify, MAX_HOOK);
             }
         }
     }
@@ -624,7 +622,9 @@ impl fmt::Display for DataWork {
             DataTask::Send { .. } | DataTask::Receive { .. } => f.write_str("the files")?,
             DataTask::Restore { snapshot, .. } => write!(f, "snapshot {snapshot}")?,
         }
-        self.hook.as_ref().map_or(Ok(()), |hook| write!(f, " through {hook}"))
+        self.hook
+            .as_ref()
+            .map_or(Ok(()), |hook| write!(f, " through {}", crate::printable::on_one_line(hook)))
     }
 }
 

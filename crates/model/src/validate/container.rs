@@ -137,7 +137,7 @@ pub(super) fn exec_work(problems: &mut Problems, exec: &Exec) {
         Work::Data(work) => {
             problems.ensure(!work.task.is_for_managers(), "task", || "only managers ask for this".into());
             if let Some(hook) = work.hook.as_ref().filter(|hook| !hook.is_empty()) {
-                problems.line("hook", hook, MAX_HOOK);
+                problems.script("hook", hook, MAX_HOOK);
             }
             if let Some(node) = &work.node {
                 problems.line("node", node, MAX_TEXT);

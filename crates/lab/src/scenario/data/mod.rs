@@ -69,7 +69,12 @@ const MARIADB: Database = Database {
     fill: "insert into stored select cast(seq as signed) - 2000000, \
         concat(random_bytes(1000), random_bytes(1000), random_bytes(1000)) from seq_1_to_1600000",
     hook: r#"exec mariadb-dump --single-transaction -A --routines --events --flush-privileges -p"$(cat /run/secrets/db-password)""#,
-    read: r#"exec mariadb -p"$(cat /run/secrets/db-password)""#,
+    read: r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
+until mariadb-admin -h 127.0.0.1 ping; do sleep 1; done >&2
+{ echo "CREATE TEMPORARY TABLE mysql.own SELECT * FROM mysql.global_priv WHERE User IN ('root', 'healthcheck');"
+  cat
+  echo "REPLACE mysql.global_priv SELECT * FROM mysql.own; FLUSH PRIVILEGES;"
+} | mariadb"#,
     verify: r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
   until mariadb-admin -h 127.0.0.1 ping; do sleep 1; done >&2
   mariadb && mariadb -N -e "SELECT count(*) FROM app.stored""#,
