@@ -69,7 +69,9 @@ copy() {
             [ -z "$(sessions 'Waiting for table%lock')" ] || kill $! || :
             sleep 0.5
         done
-        if wait $!; then return; fi
+        wait $! && return || code=$?
+        # Ended by the signal above. For any other failure no client is to lose its session.
+        [ "$code" = 143 ] || return "$code"
     fi
     echo "the primary is locked for the copy; writes that wait already end with an error" >&2
     dump "$@" --lock-all-tables >/data/dump.part &

@@ -45,12 +45,14 @@ pub const POSTGRES: Contents = Contents {
     create: "create table parts (id int primary key, object oid) partition by range (id); \
         create table part partition of parts default; \
         insert into parts values (1, lo_from_bytea(0, 'x')); \
-        create role reader; grant select on parts to reader",
-    question: "select id, lo_get(object), has_table_privilege('reader', 'parts', 'select') from parts",
+        create role reader; grant select on parts to reader; \
+        alter default privileges grant insert on tables to reader",
+    question: "select id, lo_get(object), has_table_privilege('reader', 'parts', 'select'), \
+        has_table_privilege('reader', 'parts', 'insert') from parts",
     migration: "create table later (id int references parts); insert into parts values (2, null)",
     // Its secondary copies files.
     writes: &[],
-    remove: "drop table parts; drop role reader",
+    remove: "drop table parts; drop owned by reader; drop role reader",
 };
 
 impl Stage {
