@@ -251,9 +251,9 @@ impl Manager {
         }
     }
 
-    /// The volumes whose one writer a node has forgotten, and of which another node had a copy.
-    /// A move to that one shows nowhere else while no replica is there, and the next release would
-    /// start here.
+    /// The volumes whose one writer a node has forgotten, unless it has a later one and no other
+    /// node had a copy. Nothing else shows a move to a node that has no replica for it, or that has
+    /// not come yet, and the next release would start here.
     fn may_have_left(&self, node: NodeId, hello: &Hello) -> Vec<&str> {
         let store = &self.store;
         let is_forgotten = |task: &&Task| {
@@ -267,15 +267,17 @@ impl Manager {
         let tasks = store.tasks_on_node(node).filter(is_forgotten);
         let services = tasks.filter_map(|task| store.service(task.service)).filter(is_single);
         let mounts = services.flat_map(|service| &service.spec.template.container.mounts);
-        let has_copy =
-            |name: &&str| store.nodes().any(|it| it.id != node && it.facts.volumes.contains(*name));
+        let may_be_elsewhere = |name: &&str| {
+            let is_written = hello.writers.iter().any(|(_, volume)| volume == name);
+            store.nodes().any(|it| it.id != node && (!is_written || it.facts.volumes.contains(*name)))
+        };
         let is_named_elsewhere = |name: &str| {
             let home = store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(name));
             home.is_some_and(|home| *home != node)
         };
         mounts
             .filter_map(Mount::exclusive_volume)
-            .filter(has_copy)
+            .filter(may_be_elsewhere)
             .filter(|it| !is_named_elsewhere(it))
             .collect()
     }

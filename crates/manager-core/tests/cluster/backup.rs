@@ -212,7 +212,7 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
 }
 
 #[test]
-fn a_writer_that_was_replaced_is_not_released_anew_while_another_node_has_an_older_copy() {
+fn the_home_of_a_writer_that_its_node_has_forgotten_is_doubted_whatever_other_nodes_show() {
     for (has_copy, is_replaced) in [(true, true), (true, false), (false, true)] {
         let (mut world, other) = volume_moves::world(97);
         if has_copy {
@@ -223,7 +223,7 @@ fn a_writer_that_was_replaced_is_not_released_anew_while_another_node_has_an_old
         world.run_for(Duration::from_secs(5));
         let made = make(&mut world);
         assert_eq!(made.state.node(other).expect("known").facts.volumes.contains("data"), has_copy);
-        // As for a move to that node, which has no replica to show for it at the restore.
+        // As for a move to that node, which shows no replica for it or has not come yet.
         if is_replaced {
             world.admin(Request::ScaleServices(vec![("db".into(), 0)]));
             world.until("its end", |world| world.agents.values().all(|agent| agent.held.is_empty()));
@@ -231,7 +231,7 @@ fn a_writer_that_was_replaced_is_not_released_anew_while_another_node_has_an_old
         let member = bring_back(&mut world, &made);
         world.run_for(Duration::from_secs(15));
         let home = world.store(member).cluster().expect("known").settings.volume_homes.get("data").copied();
-        assert_eq!(home == Some(model::cluster::UNKNOWN_HOME), has_copy && is_replaced);
+        assert_eq!(home == Some(model::cluster::UNKNOWN_HOME), is_replaced);
     }
 }
 
