@@ -130,6 +130,12 @@ impl Swarm {
                 port["PublishedPort"] = served["PublishedPort"].clone();
             }
         }
+        // What has run alone so far must not get a second replica beside it by our default.
+        if spec["UpdateConfig"]["Order"].as_str().is_none_or(str::is_empty)
+            && spec["Mode"]["Replicated"].is_object()
+        {
+            spec["UpdateConfig"]["Order"] = "stop-first".into();
+        }
         for constraint in entries(&mut spec, "/TaskTemplate/Placement/Constraints") {
             if let Some(spelled) = constraint.as_str().and_then(|text| self.spelled(text)) {
                 *constraint = spelled.into();

@@ -75,6 +75,7 @@ fn a_stack_comes_with_what_it_uses_and_is_told_how_to_start() {
     assert!(!first.out.contains("stale"), "{first:?}");
     let web = cluster.service("shop_web").expect("imported").to_string();
     assert!(web.contains("30007") && web.contains("node.hostname!=h1"), "{web}");
+    assert!(web.contains(r#""order":"stop-first""#), "as in a Swarm that was told none: {web}");
     std::fs::write(&value, "x").expect("written");
     ctl.ok(&["secret", "create", "pw", value.to_str().expect("text")]).expect("made");
     let second = import("shop");
