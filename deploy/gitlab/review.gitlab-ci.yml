@@ -41,7 +41,7 @@ orch:review:
   extends: .orch-review
   needs: [orch:build]
   environment:
-    name: review/mr-$CI_MERGE_REQUEST_IID
+    name: review/$CI_COMMIT_REF_SLUG
     on_stop: orch:review:stop
     auto_stop_in: 1 week
   script:
@@ -60,7 +60,7 @@ orch:review:stop:
   extends: .orch-review
   needs: []
   environment:
-    name: review/mr-$CI_MERGE_REQUEST_IID
+    name: review/$CI_COMMIT_REF_SLUG
     action: stop
   script:
     - if exists; then orchctl service rm "$ORCH_REVIEW"; fi

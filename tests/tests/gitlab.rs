@@ -144,7 +144,7 @@ fn who_stops_an_environment_ends_a_review_and_never_touches_production() {
         );
         stopped.insert(environment["name"].as_str().expect("a name"));
     }
-    assert_eq!(stopped, BTreeSet::from(["review/mr-$CI_MERGE_REQUEST_IID"]));
+    assert_eq!(stopped, BTreeSet::from(["review/$CI_COMMIT_REF_SLUG"]));
 }
 
 #[test]
