@@ -19,8 +19,15 @@ load() {
     own --max-allowed-packet=1G --loose-skip-print-query-on-error
 }
 dump() {
-    exec mariadb-dump --no-defaults --user=root --max-allowed-packet=1G --routines --events \
-        --loose-dump-history "$@"
+    # The history of a table that is versioned by transaction would fail the dump. $1: which server.
+    by_transaction=$(mariadb --no-defaults --user=root --skip-column-names "$1" -e "
+        SELECT count(*) FROM information_schema.columns
+        WHERE generation_expression = 'ROW START' AND data_type = 'bigint'")
+    case $by_transaction in
+    0) set -- "$@" --loose-dump-history ;;
+    *) echo "the history of versioned tables is left out, since one is versioned by transaction" >&2 ;;
+    esac
+    exec mariadb-dump --no-defaults --user=root --max-allowed-packet=1G --routines --events "$@"
 }
 has_applied() { [ "$(own -e "SELECT MASTER_GTID_WAIT('$1', 300)")" = 0 ]; }
 

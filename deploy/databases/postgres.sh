@@ -37,8 +37,8 @@ serve() {
     wait $server
 }
 
-# Replaces all of the database with the dump of the standard input, in one transaction. The schemas
-# go first: pg_restore cannot drop a partition's key, or a table to which a newer one refers.
+# Replaces all of the database with the dump of the standard input, in one transaction. It is emptied
+# first: pg_restore cannot drop a partition's key, or a table to which a newer one refers.
 # Arguments are for pg_restore.
 restore() {
     start=$(dd bs=1 count=5 status=none) failed=$(mktemp -u)
@@ -54,6 +54,10 @@ BEGIN;
 SET client_min_messages = error;
 SELECT format('DROP SCHEMA %I CASCADE', nspname) FROM pg_namespace
     WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' \gexec
+SELECT format('DROP EXTENSION IF EXISTS %I CASCADE', extname) FROM pg_extension WHERE extname <> 'plpgsql'
+UNION ALL SELECT format('DROP FOREIGN DATA WRAPPER IF EXISTS %I CASCADE', fdwname) FROM pg_foreign_data_wrapper
+UNION ALL SELECT format('DROP PUBLICATION %I', pubname) FROM pg_publication \gexec
+SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata;
 -- The dump has the rights of each object, to which default privileges would add.
 SELECT DISTINCT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s REVOKE ALL ON %s FROM %s',
         defaclrole::regrole,
@@ -67,7 +71,7 @@ GRANT USAGE ON SCHEMA public TO PUBLIC;
 COMMENT ON SCHEMA public IS 'standard public schema';
 SQL
         # It writes the COMMIT, and only after a whole dump.
-        whole | pg_restore --single-transaction --clean --if-exists --file=- "$@" || touch "$failed"
+        whole | pg_restore --single-transaction --file=- "$@" || touch "$failed"
     } | ask --quiet --set ON_ERROR_STOP=1 app >/dev/null
     [ ! -e "$failed" ]
 }

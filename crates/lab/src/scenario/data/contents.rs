@@ -45,6 +45,7 @@ pub const POSTGRES: Contents = Contents {
     create: "create table parts (id int primary key, object oid) partition by range (id); \
         create table part partition of parts default; \
         insert into parts values (1, lo_from_bytea(0, 'x')); \
+        create schema aside; create view aside.sums as select id, object, count(*) from parts group by id; \
         create role reader; grant select on parts to reader; \
         alter default privileges grant insert on tables to reader",
     question: "select id, lo_get(object), has_table_privilege('reader', 'parts', 'select'), \
@@ -52,7 +53,7 @@ pub const POSTGRES: Contents = Contents {
     migration: "create table later (id int references parts); insert into parts values (2, null)",
     // Its secondary copies files.
     writes: &[],
-    remove: "drop table parts; drop owned by reader; drop role reader",
+    remove: "drop schema aside cascade; drop table parts; drop owned by reader; drop role reader",
 };
 
 impl Stage {
