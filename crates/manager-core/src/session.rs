@@ -63,7 +63,7 @@ const REGISTRATION_TIME: Duration = Duration::from_secs(10);
 /// What an agent said of itself first.
 #[derive(Debug, Clone)]
 pub(crate) struct Hello {
-    protocol: u32,
+    pub(crate) protocol: u32,
     pub(crate) facts: Facts,
     pub(crate) fence: Option<Fence>,
     pub(crate) hash: u64,
