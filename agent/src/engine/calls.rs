@@ -403,15 +403,16 @@ impl Engine {
 
     async fn stop(&self, container: &str, mut grace: Option<Duration>) -> Outcome {
         let client = self.client().await.map_err(using)?;
-        if let Some(ago) = self.signalled_before(&client, container).await {
+        let before = self.signalled_before(&client, container).await;
+        if let Some(ago) = before {
             let whole = match grace {
                 Some(grace) => grace,
                 None => self.own_grace(container).await?,
             };
-            let left = whole.saturating_sub(ago);
-            let is_over = tokio::time::timeout(left, self.until_ended(container)).await.is_err();
-            // A wait that broke must not cost the rest of the grace.
-            grace = Some(if is_over { Duration::ZERO } else { left });
+            let end = tokio::time::Instant::now() + whole.saturating_sub(ago);
+            let _ = tokio::time::timeout_at(end, self.until_ended(container)).await;
+            // Nothing is left of it unless the wait broke.
+            grace = Some(end.saturating_duration_since(tokio::time::Instant::now()));
         }
         let mut options = StopContainerOptionsBuilder::new();
         if let Some(grace) = grace {
@@ -419,7 +420,7 @@ impl Engine {
         }
         tokio::select! {
             stopped = client.stop_container(container, Some(options.build())) => stopped.map_err(using)?,
-            () = self.note_signal(&client, container) => {}
+            () = self.note_signal(&client, container), if before.is_none() => {}
         }
         if let Some(images) = &self.0.images
             && let Ok(found) = client.inspect_container(container, None).await
