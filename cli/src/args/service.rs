@@ -411,7 +411,7 @@ pub struct SpecFlags {
     /// Such a part of a new replica's requests may be seen to fail by routers while it is watched; 100% = all
     #[arg(long, value_name = "P%", help_heading = "Update")]
     pub update_max_errors: Option<String>,
-    /// How long the replicas of the release before stand by after a start-first update, so that a rollback takes no start; 0 = not. Unless given, 10m for those with a published port, a readiness probe or --on-standby
+    /// How long the replicas of the release before stand by after a start-first update, so that a rollback takes no start; 0 = not; auto, the default, is 10m for those with a published port, a readiness probe or --on-standby
     #[arg(long, value_name = "DURATION", help_heading = "Update")]
     pub update_standby: Option<String>,
     /// What to run in a replica once it stands by, such as stopping its scheduled jobs: exec:PROGRAM ARGUMENT…[,within=5s]; none for none

@@ -145,7 +145,7 @@ fn update(flags: &SpecFlags, policy: &mut UpdatePolicy, problems: &mut Problems)
     set(&mut policy.failure_action, flags.update_failure_action.map(Into::into));
     read.duration("--update-delay", flags.update_delay.as_deref(), &mut policy.delay);
     read.duration("--update-monitor", flags.update_monitor.as_deref(), &mut policy.monitor);
-    let standby = |text: &str| value::duration(text).map(Some);
+    let standby = |text: &str| if text == "auto" { Ok(None) } else { value::duration(text).map(Some) };
     read.field("--update-standby", flags.update_standby.as_deref(), standby, &mut policy.standby);
     let deadline = flags.update_progress_deadline.as_deref();
     read.duration("--update-progress-deadline", deadline, &mut policy.progress_deadline);

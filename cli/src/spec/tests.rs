@@ -199,6 +199,14 @@ parallelism = 2
 }
 
 #[test]
+fn the_usual_time_to_stand_by_is_kept_if_it_is_given_and_auto_takes_it_back() {
+    let spec = created(&["--name", "ispyb", "--update-standby", "10m", "ispyb:1"]).unwrap();
+    assert!(spec.update.standby.is_some());
+    assert_eq!(file::parse(&file::to_toml(&spec)).unwrap().spec, spec);
+    assert_eq!(updated(&spec, &["--update-standby", "auto"]).unwrap().0.update.standby, None);
+}
+
+#[test]
 fn a_global_service_has_no_count() {
     check(
         &["--name", "agent", "--mode", "global", "--no-healthcheck", "a"],
