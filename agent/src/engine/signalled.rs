@@ -20,6 +20,8 @@ use super::Engine;
 const DIRECTORY: &str = "signalled";
 /// Most stops are over by then, and cost nothing more.
 const SLOW: Duration = Duration::from_millis(500);
+/// A note that is not read by then counts as none.
+const READ_WITHIN: Duration = Duration::from_secs(2);
 
 impl Engine {
     /// Notes the signal of a stop that begins now, once the engine has sent it. Never ends.
@@ -44,7 +46,8 @@ impl Engine {
     /// How long ago the present run of a container had its stop signal.
     pub(super) async fn signalled_before(&self, client: &Docker, container: &str) -> Option<Duration> {
         let file = self.note_of(container)?;
-        let noted = fs::read_to_string(&file).await.ok()?;
+        // A disk that hangs must not hold up a stop.
+        let noted = tokio::time::timeout(READ_WITHIN, fs::read_to_string(&file)).await.ok()?.ok()?;
         // Somebody may have started it again.
         start_of(client, container).await.filter(|start| *start == noted)?;
         Some(fs::metadata(file).await.ok()?.modified().ok()?.elapsed().unwrap_or_default())
@@ -52,7 +55,10 @@ impl Engine {
 
     /// The container is removed.
     pub(super) async fn forget_signal(&self, container: &str) {
-        if let Some(file) = self.note_of(container) {
+        // Even the removal of a file that is not there waits for a frozen file system.
+        if let Some(file) = self.note_of(container)
+            && fs::try_exists(&file).await.unwrap_or(false)
+        {
             let _ = fs::remove_file(file).await;
         }
     }
