@@ -71,11 +71,11 @@ impl Engine {
             EngineCall::Create(request) => within(CREATE, self.create(&request)).await,
             EngineCall::Start { container } => within(START, self.start(&container)).await,
             EngineCall::Stop { container, grace } => {
-                let limit = match grace {
+                let grace = match grace {
                     Some(grace) => grace,
                     None => within(SHORT, self.own_grace(&container)).await?,
-                } + STOP_MARGIN;
-                within(limit, self.stop(&container, grace)).await
+                };
+                within(grace + STOP_MARGIN, self.stop(&container, grace)).await
             }
             EngineCall::Remove { container, keep, force } => {
                 if let Some(attempt) = keep {
@@ -401,23 +401,17 @@ impl Engine {
         Ok(seconds.map_or(DEFAULT_GRACE, Duration::from_secs))
     }
 
-    async fn stop(&self, container: &str, mut grace: Option<Duration>) -> Outcome {
+    async fn stop(&self, container: &str, mut grace: Duration) -> Outcome {
         let client = self.client().await.map_err(using)?;
         let before = self.signalled_before(&client, container).await;
         if let Some(ago) = before {
-            let whole = match grace {
-                Some(grace) => grace,
-                None => self.own_grace(container).await?,
-            };
-            let end = tokio::time::Instant::now() + whole.saturating_sub(ago);
+            let end = tokio::time::Instant::now() + grace.saturating_sub(ago);
             let _ = tokio::time::timeout_at(end, self.until_ended(container)).await;
             // Nothing is left of it unless the wait broke.
-            grace = Some(end.saturating_duration_since(tokio::time::Instant::now()));
+            grace = end.saturating_duration_since(tokio::time::Instant::now());
         }
-        let mut options = StopContainerOptionsBuilder::new();
-        if let Some(grace) = grace {
-            options = options.t(i32::try_from(create::whole_seconds(grace)).unwrap_or(i32::MAX));
-        }
+        let seconds = i32::try_from(create::whole_seconds(grace)).unwrap_or(i32::MAX);
+        let options = StopContainerOptionsBuilder::new().t(seconds);
         tokio::select! {
             stopped = client.stop_container(container, Some(options.build())) => stopped.map_err(using)?,
             () = self.note_signal(&client, container), if before.is_none() => {}

@@ -189,6 +189,11 @@ fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)>
     held
 }
 
+/// Whether a service has one replica at most, and so its volumes one home.
+fn is_single(service: &Service) -> bool {
+    matches!(service.spec.mode, Mode::Replicated(0 | 1)) && service.job.is_none()
+}
+
 /// What the first word of each node after a recovery means: it has gone on, and the state has not.
 impl Manager {
     /// Whether an agent with this fence has had no session since a recovery.
@@ -217,8 +222,7 @@ impl Manager {
         let cluster = store.cluster().filter(|cluster| cluster.restored.is_some());
         let Some((cluster, known)) = cluster.zip(store.node(node)) else { return };
         let is_elsewhere = |service: &&Service| {
-            matches!(service.spec.mode, Mode::Replicated(0 | 1))
-                && service.job.is_none()
+            is_single(service)
                 && !store.tasks_of_service(service.id).any(|task| task.is_active() && task.node == Some(node))
         };
         let is_new = |name: &str| hello.facts.volumes.contains(name) && !known.facts.volumes.contains(name);
@@ -266,11 +270,8 @@ impl Manager {
                 && hello.reports.iter().all(|report| report.task != task.id)
                 && hello.writers.iter().all(|(writer, _)| *writer != task.id)
         };
-        let is_single = |service: &&Service| {
-            matches!(service.spec.mode, Mode::Replicated(0 | 1)) && service.job.is_none()
-        };
         let tasks = store.tasks_on_node(node).filter(is_forgotten);
-        let services = tasks.filter_map(|task| store.service(task.service)).filter(is_single);
+        let services = tasks.filter_map(|task| store.service(task.service)).filter(|it| is_single(it));
         let mounts = services.flat_map(|service| &service.spec.template.container.mounts);
         let may_be_elsewhere = |name: &&str| {
             let is_written = hello.writers.iter().any(|(_, volume)| volume == name);
