@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use tests::wait;
 
 use super::super::events::Figure;
@@ -65,18 +65,17 @@ impl Stage {
         self.back_up_pair()?;
         self.once(contents.migration)?;
         self.restore_pair()?;
-        let restored = self.insist(contents.question)?;
-        ensure!(restored == expected, "the restore has {restored:?} in place of {expected:?}");
+        let mut figures = vec![compare("the restore", &self.insist(contents.question)?, &expected)];
 
         for [prepare, write, question] in contents.writes {
             self.once(prepare)?;
             self.copy_anew(&stack, write)?;
             let question = format!("{}; {question}", contents.question);
             let (own, copy) = (self.insist(&question)?, self.ask_secondary(&stack, &question)?);
-            ensure!(own.trim() == copy.trim(), "after {write:?} the secondary has {copy:?}, not {own:?}");
+            figures.push(compare(&format!("the secondary after {write:?}"), &copy, &own));
         }
         self.once(contents.remove)?;
-        Ok(vec![Figure::judged(format!("1 restore and {} copies are whole", contents.writes.len()), true)])
+        Ok(figures)
     }
 
     /// Makes the secondary anew while a write waits for it. The write may be refused.
@@ -107,4 +106,10 @@ impl Stage {
         let mut client = self.patient_client()?;
         self.cluster.lab().switch().within(|| client.ask(statement))?
     }
+}
+
+fn compare(what: &str, found: &str, expected: &str) -> Figure {
+    let (found, expected) = (found.trim(), expected.trim());
+    let told = if found == expected { "is whole".into() } else { format!("has {found:?}, not {expected:?}") };
+    Figure::judged(format!("{what} {told}"), found == expected)
 }

@@ -55,7 +55,7 @@ struct Database {
     fill: &'static str,
     /// As the page has them.
     hook: &'static str,
-    read: &'static str,
+    reads: &'static [&'static str],
     verify: &'static str,
     contents: contents::Contents,
 }
@@ -69,12 +69,15 @@ const MARIADB: Database = Database {
     fill: "insert into stored select cast(seq as signed) - 2000000, \
         concat(random_bytes(1000), random_bytes(1000), random_bytes(1000)) from seq_1_to_1600000",
     hook: r#"exec mariadb-dump --single-transaction -A --routines --events --flush-privileges -p"$(cat /run/secrets/db-password)""#,
-    read: r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
+    reads: &[
+        r#"exec mariadb -p"$(cat /run/secrets/db-password)""#,
+        r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
 until mariadb-admin -h 127.0.0.1 ping; do sleep 1; done >&2
 { echo "CREATE TEMPORARY TABLE mysql.own SELECT * FROM mysql.global_priv WHERE User IN ('root', 'healthcheck');"
   cat
   echo "REPLACE mysql.global_priv SELECT * FROM mysql.own; FLUSH PRIVILEGES;"
 } | mariadb"#,
+    ],
     verify: r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
   until mariadb-admin -h 127.0.0.1 ping; do sleep 1; done >&2
   mariadb && mariadb -N -e "SELECT count(*) FROM app.stored""#,
@@ -89,7 +92,7 @@ const POSTGRES: Database = Database {
     fill: "insert into stored select n, pg_read_binary_file('/dev/urandom', 0, 1950) \
         from generate_series(-2500000, -1) n; commit; checkpoint",
     hook: "exec pg_dump --clean --if-exists -U postgres app",
-    read: "exec psql -q -1 -v ON_ERROR_STOP=1 -U postgres app",
+    reads: &["exec psql -q -1 -v ON_ERROR_STOP=1 -U postgres app"],
     verify: r#"until pg_isready -h 127.0.0.1; do sleep 1; done >&2
   psql -q -1 -v ON_ERROR_STOP=1 -U postgres app >&2 &&
   psql -U postgres -At -c "SELECT count(*) FROM stored" app"#,

@@ -33,13 +33,18 @@ impl Stage {
         let verified = Figure::new("backed up and verified in", began.elapsed());
         let stored = self.ask("select count(*) from stored")?;
         ensure!(made["verified"] == stored.trim(), "{stored} rows, but the verification says {made}");
-        self.ask("drop table stored")?;
-        let restore = ["volume", "restore", name, "--hook", self.database.read, "--confirm", name];
-        let restored = Figure::new("restored in", timed(|| ctl.ok(&restore))?);
-        let other = self.ask("select count(*) from other")?;
-        ensure!(other.trim() == "1", "a table that was there had 1 row and has {other}");
+        let mut figures = vec![verified];
+        for read in self.database.reads {
+            self.ask("drop table stored")?;
+            let restore = ["volume", "restore", name, "--hook", read, "--confirm", name];
+            figures.push(Figure::new("restored in", timed(|| ctl.ok(&restore))?));
+            let other = self.ask("select count(*) from other")?;
+            ensure!(other.trim() == "1", "a table that was there had 1 row and has {other}");
+            let back = self.ask("select count(*) from stored")?;
+            ensure!(back == stored, "the table had {stored} rows and has {back}");
+        }
         self.note(&rows, &self.numbers()?);
-        Ok(vec![verified, restored])
+        Ok(figures)
     }
 
     /// To another node, while somebody writes; the figure of its pause comes last.
@@ -142,8 +147,8 @@ impl Stage {
     /// Has a service with a database that answers.
     fn start(&self) -> Result<()> {
         let ctl = self.cluster.ctl();
-        let Database { name, directory, hook, read, verify, .. } = self.database;
-        for command in [hook, read, verify] {
+        let Database { name, directory, hook, reads, verify, .. } = self.database;
+        for command in [hook, verify].into_iter().chain(*reads) {
             ensure!(PAGE.contains(command), "the page has no {command}");
         }
         if ctl.say(&["service", "inspect", name]).code != 0 {
