@@ -8,7 +8,7 @@ use std::{
 };
 
 use ::http::{
-    Method, Version,
+    Method,
     header::{CONTENT_TYPE, HOST, ORIGIN},
 };
 use axum::{
@@ -33,8 +33,8 @@ use crate::{
     metrics, rest, ui,
 };
 
-/// For the rest of a body that nobody wants.
-const REST_OF_A_BODY: Duration = Duration::from_secs(1);
+/// For the rest of a body that nobody wants; as long as nginx's `lingering_time`.
+const REST_OF_A_BODY: Duration = Duration::from_secs(30);
 
 /// Serves everything else beside the gRPC services.
 pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
@@ -51,15 +51,12 @@ pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
                 // A service of a later release: its clients understand this answer.
                 return Status::unimplemented("").into_http::<Body>();
             }
+            let request = read_to_end(request);
             if is_of_another_site(&request) {
                 let message = "a page of another site asks in your name";
                 return Refusal::from(ApiError::new(ErrorCode::Denied, message)).into_response();
             }
             let peer = request.extensions().get::<Peer>().cloned();
-            let request = match request.version() {
-                Version::HTTP_2 => request.map(|body| Body::new(ReadToEnd(body))),
-                _ => request,
-            };
             let answer = others.oneshot(request).await.into_response();
             // What has no size yet is a stream, which comes as things happen.
             if let (Some(peer), Some(bytes)) = (peer, answer.body().size_hint().exact()) {
@@ -71,8 +68,15 @@ pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
     grpc.into_axum_router().fallback(fallback).into()
 }
 
-/// A request's body that is read to its end even if the request is refused before. Otherwise
-/// HTTP/2 resets the stream behind the answer, and curl 7.88 tells of that instead of the refusal.
+/// The request with a body that is read to its end even if the request is refused before.
+///
+/// Otherwise HTTP/2 resets the stream behind the answer, and curl 7.88 tells of that instead of the
+/// refusal. HTTP/1.1 closes the connection without saying so, and the client fails to send the body
+/// or its next request.
+pub fn read_to_end(request: Request) -> Request {
+    request.map(|body| Body::new(ReadToEnd(body)))
+}
+
 struct ReadToEnd(Body);
 
 impl HttpBody for ReadToEnd {

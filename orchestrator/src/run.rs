@@ -27,6 +27,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::service::Routes;
+use tower::util::MapRequestLayer;
 
 use crate::{
     alerts,
@@ -248,7 +249,8 @@ async fn serve(
     stop: CancellationToken,
 ) -> Result<()> {
     let control = Arc::new(Control { context: context.clone(), member, forwarder: Forwarder::new(tls) });
-    let agents = Agents { context: context.clone(), docker: docker::router(control.clone()) };
+    let docker = docker::router(control.clone()).layer(MapRequestLayer::new(router::read_to_end));
+    let agents = Agents { context: context.clone(), docker };
     let peers = PeersApi { context, member };
     macro_rules! bounded {
         ($server:expr, $largest:expr) => {

@@ -1,6 +1,6 @@
 //! The cluster's objects as JSON, asked for by a program that knows HTTP and nothing of ours.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
@@ -25,6 +25,10 @@ pub(super) fn client(certificates: &Path, shows: bool) -> Client {
 }
 
 fn builder(certificates: &Path, shows: bool) -> ClientBuilder {
+    Client::builder().tls_backend_preconfigured(tls(certificates, shows))
+}
+
+fn tls(certificates: &Path, shows: bool) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_file_iter(certificates.join("ca.pem")).expect("the authority") {
         roots.add(root.expect("PEM")).expect("an authority");
@@ -32,14 +36,13 @@ fn builder(certificates: &Path, shows: bool) -> ClientBuilder {
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let config =
         config.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
-    let config = if shows {
+    if shows {
         let chain = CertificateDer::pem_file_iter(certificates.join("cert.pem")).expect("a certificate");
         let key = PrivateKeyDer::from_pem_file(certificates.join("key.pem")).expect("a key");
         config.with_client_auth_cert(chain.map(|part| part.expect("PEM")).collect(), key).expect("a pair")
     } else {
         config.with_no_client_auth()
-    };
-    Client::builder().tls_backend_preconfigured(config)
+    }
 }
 
 /// What came back: the status, the `ETag`, the body.
@@ -730,4 +733,27 @@ fn an_overview_without_a_login_hides_what_a_probe_has_printed() {
     assert!(told(&site.client).contains("hunter2"));
     let open = told(&client(&cluster.dir().join("docker"), false));
     assert!(!open.contains("hunter2") && !open.contains("name=PW"), "{open}");
+}
+
+/// Python's `requests` sends the head and the body apart, and keeps the connection.
+#[test]
+fn a_request_that_is_refused_before_its_body_leaves_the_connection_open() {
+    let site = Site::start();
+    let address: SocketAddr = site.cluster.address(0).parse().expect("an address");
+    let config = Arc::new(tls(&site.cluster.dir().join("docker"), true));
+    let session = rustls::ClientConnection::new(config, address.ip().into()).expect("a session");
+    let socket = TcpStream::connect(address).expect("a connection");
+    let mut stream = BufReader::new(rustls::StreamOwned::new(session, socket));
+    for (path, status) in
+        [("/v1/services/web?unknown=1", 400), ("/v1/no/such/path/here", 404), ("/v1/status", 405)]
+    {
+        let head = format!("PUT {path} HTTP/1.1\r\nHost: m1\r\nContent-Length: 2\r\n\r\n");
+        stream.get_mut().write_all(head.as_bytes()).expect("the connection is open");
+        let lines = (&mut stream).lines().map(|line| line.expect("an answer"));
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        assert!(head.first().is_some_and(|line| line.contains(&format!(" {status} "))), "{path}: {head:?}");
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        stream.read_exact(&mut vec![0; length.expect("a length")]).expect("the refusal");
+        stream.get_mut().write_all(b"{}").expect("the connection is open");
+    }
 }
