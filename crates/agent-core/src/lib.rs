@@ -38,7 +38,6 @@ mod restart;
 mod session;
 pub mod stored;
 mod task;
-mod template;
 #[cfg(test)]
 mod testing;
 mod traffic;

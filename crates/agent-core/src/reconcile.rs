@@ -11,7 +11,9 @@ use std::time::Duration;
 use model::{
     container::{ContainerSpec, MountSource},
     id::ClusterId,
+    session::Assignment,
     task::Health,
+    template::TaskFacts,
     time::Instant,
 };
 
@@ -24,7 +26,6 @@ use crate::{
     prepare::Image,
     pulls::Given,
     task::{Call, Task},
-    template,
     traffic::Traffic,
 };
 
@@ -295,7 +296,9 @@ fn request(task: &Task, cluster: ClusterId, traffic: &Traffic) -> ContainerReque
     let assignment = task.assignment.as_ref().expect("only an assigned task makes containers");
     debug_assert!(assignment.desired.has_container(), "only a wanted task makes containers");
     let spec = &assignment.container;
-    let fill = |text: &String| template::render(text, assignment);
+    let Assignment { service_name: service, slot, node_name, node, .. } = assignment;
+    let facts = TaskFacts { service, slot: *slot, task: task.id, node_name, node: *node };
+    let fill = |text: &String| facts.fill(text);
     ContainerRequest {
         name: container_name(assignment, task.attempt),
         image: task.prepare.image(assignment),

@@ -8,8 +8,15 @@
 //! ```
 //!
 //! Strict: what is not known is refused when the config is declared, with its line and column, so that no task finds it out.
+//!
+//! Host names and variables have Swarm's templates instead: [`TaskFacts`].
 
 use std::fmt;
+
+use crate::{
+    id::{NodeId, TaskId},
+    service::Slot,
+};
 
 /// One part of a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,9 +157,72 @@ fn error(text: &str, at: usize, message: String) -> TemplateError {
     TemplateError { line: before.matches('\n').count() + 1, column: line.chars().count() + 1, message }
 }
 
+/// What the templates in a task's host name and environment stand for.
+#[derive(Debug, Clone, Copy)]
+pub struct TaskFacts<'a> {
+    /// `{{.Service.Name}}`
+    pub service: &'a str,
+    /// `{{.Task.Slot}}`
+    pub slot: Slot,
+    /// `{{.Task.ID}}`
+    pub task: TaskId,
+    /// `{{.Node.Hostname}}`
+    pub node_name: &'a str,
+    /// `{{.Node.ID}}`
+    pub node: NodeId,
+}
+
+impl TaskFacts<'_> {
+    /// Fills in the templates. Anything else in braces stays: it may be the application's own.
+    pub fn fill(&self, text: &str) -> String {
+        let mut out = String::with_capacity(text.len());
+        let mut rest = text;
+        while let Some((before, braced)) = rest.split_once("{{") {
+            out.push_str(before);
+            let known = braced.split_once("}}").and_then(|(name, after)| Some((self.value(name)?, after)));
+            let (value, after) = known.unwrap_or_else(|| ("{{".to_owned(), braced));
+            out.push_str(&value);
+            rest = after;
+        }
+        out + rest
+    }
+
+    fn value(&self, name: &str) -> Option<String> {
+        Some(match name.trim() {
+            ".Service.Name" => self.service.to_owned(),
+            ".Task.Slot" => self.slot.to_string(),
+            ".Task.ID" => self.task.to_string(),
+            ".Node.Hostname" => self.node_name.to_owned(),
+            ".Node.ID" => self.node.to_string(),
+            _ => return None,
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn known_templates_are_filled_in_and_other_braces_stay() {
+        let facts = TaskFacts {
+            service: "web",
+            slot: Slot::Replica(7),
+            task: TaskId(7),
+            node_name: "host",
+            node: NodeId(1),
+        };
+        for (text, filled) in [
+            ("{{.Service.Name}}-{{ .Task.Slot }}", "web-7"),
+            ("on {{.Node.Hostname}}!", "on host!"),
+            ("{{.Task.ID}} {{.Node.ID}}", "0000000000007 0000000000001"),
+            ("{{ user.name }} {{", "{{ user.name }} {{"),
+            ("{{{{.Task.Slot}}}}", "{{7}}"),
+            ("a}}b{", "a}}b{"),
+        ] {
+            assert_eq!(facts.fill(text), filled);
+        }
+    }
 
     fn text(text: &str) -> Piece {
         Piece::Text(text.to_owned())
