@@ -469,6 +469,7 @@ mod tests {
                 node: NodeId(1),
                 addresses: Vec::new(),
                 targets: Vec::new(),
+                hostname: String::new(),
             };
             ServiceRoute {
                 service: ServiceId(service),

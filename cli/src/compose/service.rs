@@ -359,12 +359,9 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
     let (path, notes) = (section.at("networks"), section.notes);
     let container = &mut spec.template.container;
     if let Some(own) = container.hostname.as_ref().filter(|own| *own != name) {
-        let how = match own.contains("{{") {
-            // As an alias each name would lead to all replicas.
-            true => {
-                "the container's own name, by which nobody finds it: declare one service for each member of a cluster"
-            }
-            false => "the container's own name; others find it by that only if it is among its aliases too",
+        let how = match own.rsplit("}}").next().is_some_and(|end| end.contains('.')) {
+            true => "the container's own name; with a dot others find it by that only if it is an alias too",
+            false => "others find the replica by it once it is ready, and no sooner",
         };
         notes.remark(&section.at("hostname"), Verdict::Mapped(how.into()));
     }

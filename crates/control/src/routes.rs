@@ -13,6 +13,7 @@ use model::{
     route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
     service::Service,
     task::{DesiredState, Health, Task, TaskState},
+    template::TaskFacts,
 };
 use store::Store;
 
@@ -41,6 +42,7 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
                     former if former.is_empty() || store.is_current(task) => Vec::new(),
                     former => former.clone(),
                 },
+                hostname: hostname(store, service, task).unwrap_or_default(),
             })
         })
         .collect();
@@ -73,6 +75,19 @@ fn own_addresses(store: &Store, task: &Task) -> Vec<NetworkAddress> {
             && Some(it.address.octets()[2]) == number
     };
     task.observed.addresses.iter().filter(is_own).copied().collect()
+}
+
+/// The host name by which a task is found in its networks. Not one with a dot, nor its node's:
+/// those name a machine of the site, which the other containers have to find still.
+fn hostname(store: &Store, service: &Service, task: &Task) -> Option<String> {
+    let declared = service.template_of(task.template)?.container.hostname.as_ref()?;
+    let node = store.node(task.node?)?;
+    let node_name = &node.facts.hostname;
+    let facts =
+        TaskFacts { service: &service.spec.name, slot: task.slot, task: task.id, node_name, node: node.id };
+    let name = facts.fill(declared).to_ascii_lowercase();
+    let is_of_node = node_name.split('.').next().is_some_and(|short| short.eq_ignore_ascii_case(&name));
+    (!name.contains('.') && !is_of_node).then_some(name)
 }
 
 /// Where the published ports lead in a task; empty unless it is of a release that listens

@@ -32,7 +32,7 @@ pub(crate) const SINCE: u32 = 2;
 const COOKIES_SINCE: u32 = 7;
 /// What a service's route takes at most beside its endpoints and ports, encoded, with its names.
 const ROUTE: usize = 256;
-/// What an endpoint takes at most, with two networks.
+/// What an endpoint takes at most, with two networks and without its host name.
 const ENDPOINT: usize = 128;
 /// What a published port takes at most, without its texts.
 const PORT: usize = 256;
@@ -466,7 +466,8 @@ fn size(route: &ServiceRoute) -> usize {
         let tls = http.tls.as_ref().map_or(0, PortTls::bytes);
         http.hosts.iter().map(|host| host.len() + 3).sum::<usize>() + http.path.len() + tls
     });
-    ROUTE + route.endpoints.len() * ENDPOINT + route.ports.len() * PORT + texts.sum::<usize>()
+    let endpoints: usize = route.endpoints.iter().map(|it| ENDPOINT + it.hostname.len()).sum();
+    ROUTE + endpoints + route.ports.len() * PORT + texts.sum::<usize>()
 }
 
 #[cfg(test)]
@@ -483,6 +484,7 @@ mod tests {
             node: NodeId(node),
             addresses: Vec::new(),
             targets: Vec::new(),
+            hostname: String::new(),
         };
         let route = endpoints.map(|all| ServiceRoute {
             service: ServiceId(service),

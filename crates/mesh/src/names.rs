@@ -1,6 +1,7 @@
 //! What a container's question for a name is answered.
 //!
 //! A service's own address never changes, so its answer may be kept for a while; that of `tasks.NAME` changes with the replicas.
+//! So does that of a replica's host name, which counts only where no service has the name.
 //! A name of one label that is not ours is answered "no" at once: asking outside would take seconds and could only mislead. A
 //! question for IPv6 of a name that has only IPv4 is answered "nothing of this kind", else C libraries give the name up.
 
@@ -69,6 +70,10 @@ pub fn resolve(
         // A name or an alias may begin with `tasks.` itself.
         None => find(&name).map(|service| (service.address.into_iter().collect(), SERVICE_TTL)),
     };
+    let found = found.or_else(|| {
+        let (_, addresses) = networks.clone().find_map(|network| network.hosts.get(&name))?;
+        Some((rotated(addresses, random), TASKS_TTL))
+    });
     match found {
         Some((addresses, ttl)) if kind == Kind::A && !addresses.is_empty() => {
             Reply::Addresses { addresses, ttl }
@@ -126,7 +131,7 @@ mod tests {
             tasks: (2..5).map(|last| Ipv4Addr::new(10, 20, 3, last)).collect(),
         };
         let names = BTreeMap::from([("ispyb".to_owned(), ispyb)]);
-        Network { route, names }
+        Network { route, names, hosts: BTreeMap::new() }
     }
 
     const HERE: [u8; 4] = [10, 20, 3, 9];

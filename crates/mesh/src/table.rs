@@ -160,6 +160,8 @@ pub struct Network {
     pub route: NetworkRoute,
     /// What each name means.
     pub names: BTreeMap<String, Name>,
+    /// The addresses of the replicas with each host name, all of the same service.
+    pub hosts: BTreeMap<String, (ServiceId, Vec<Ipv4Addr>)>,
 }
 
 /// What a service's name means in a network.
@@ -552,7 +554,7 @@ impl HttpRoutes {
 
 impl Network {
     fn new(route: &NetworkRoute) -> Self {
-        Self { route: route.clone(), names: BTreeMap::new() }
+        Self { route: route.clone(), names: BTreeMap::new(), hosts: BTreeMap::new() }
     }
 
     fn add(&mut self, route: &ServiceRoute) {
@@ -565,6 +567,12 @@ impl Network {
         };
         if name == Name::default() {
             return;
+        }
+        for endpoint in route.endpoints.iter().filter(|endpoint| !endpoint.hostname.is_empty()) {
+            let Some(address) = here(&endpoint.addresses) else { continue };
+            let (first, addresses) =
+                self.hosts.entry(endpoint.hostname.clone()).or_insert((route.service, Vec::new()));
+            addresses.extend((*first == route.service).then_some(address));
         }
         // A service's own name goes before what others call themselves.
         for (_, alias) in route.aliases.iter().filter(|(network, _)| *network == self.route.network) {

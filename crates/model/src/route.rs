@@ -99,6 +99,10 @@ pub struct Endpoint {
     /// is of a release that listens elsewhere. Empty: to their targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<u16>,
+    /// Its container's host name in lower case, by which it is found at its `addresses`. Empty: by
+    /// none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub hostname: String,
 }
 
 /// A port that every ingress node answers on.

@@ -79,7 +79,13 @@ impl Site {
 }
 
 fn endpoint(task: u64, node: u64) -> Endpoint {
-    Endpoint { task: TaskId(task), node: NodeId(node), addresses: Vec::new(), targets: Vec::new() }
+    Endpoint {
+        task: TaskId(task),
+        node: NodeId(node),
+        addresses: Vec::new(),
+        targets: Vec::new(),
+        hostname: String::new(),
+    }
 }
 
 fn connected(port: u16) -> Client {

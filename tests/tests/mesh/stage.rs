@@ -200,6 +200,7 @@ pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
         node: NodeId(1),
         addresses: Vec::new(),
         targets: Vec::new(),
+        hostname: String::new(),
     };
     let service = ServiceRoute {
         service: ServiceId(1),

@@ -69,6 +69,25 @@ fn containers_reach_services_of_their_network_by_name_on_whatever_node() {
     assert_eq!(refused.code, 5, "{}", refused.all());
 }
 
+#[test]
+fn a_replica_is_found_by_its_host_name_on_whatever_node() {
+    let Some(site) = Site::start("host names", 2) else { return };
+    site.ok(&["network", "create", "shop"]);
+    site.create("etcd", 2, &["--network", "shop", "--hostname", "Etcd-{{.Task.Slot}}"]);
+    site.create("exporter", 2, &["--network", "shop", "--hostname", "{{.Node.Hostname}}"]);
+    site.create("client", 1, &["--network", "shop"]);
+    let is_itself = |slot: u32| {
+        let said = inside(&site, "client", &["get", &format!("etcd-{slot}:8080"), "/version"]);
+        said.is_ok_and(|said| said.contains(&format!("Etcd-{slot}")))
+    };
+    let both = || wait::until_true("each by its name", PATIENCE, || is_itself(1) && is_itself(2));
+    both().expect("they are found");
+    told(&site, "client", &["resolve", "tasks.exporter"]);
+    inside(&site, "client", &["resolve", site.cluster.node(1).name()]).expect_err("a machine's name");
+    site.ok(&["service", "update", "etcd", "--force", "--quiet"]);
+    both().expect("their successors are found");
+}
+
 /// Containers keep the MAC address of their name server for half a minute.
 #[test]
 fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {

@@ -665,7 +665,7 @@ services:
     assert_eq!(container.env["OWN"], r#"{{ index .Values "port" }} {{ .Task.Slot }} {{"#);
     assert_eq!(container.hostname.as_deref(), Some("web-{{.Task.Slot}}"));
     let told = verdict(&stack, "services.web.hostname");
-    assert!(matches!(told, Verdict::Mapped(how) if how.contains("one service for each member")), "{told:?}");
+    assert!(matches!(told, Verdict::Mapped(how) if how.contains("once it is ready")), "{told:?}");
     let slots =
         "services: { db: { image: 'db:1', volumes: ['d:/d'] } }\nvolumes: { d: { name: 'd{{.Task.Slot}}' } }";
     assert!(stack_of(slots).unwrap_err().to_string().contains("max_replicas_per_node"));

@@ -96,7 +96,13 @@ fn config(published: u16, target: u16) -> MeshConfig {
         aliases: Vec::new(),
         addresses: Vec::new(),
         ports: vec![IngressPort { published, target, http, proxy_protocol: false }],
-        endpoints: vec![Endpoint { task, node: NodeId(1), addresses: Vec::new(), targets: Vec::new() }],
+        endpoints: vec![Endpoint {
+            task,
+            node: NodeId(1),
+            addresses: Vec::new(),
+            targets: Vec::new(),
+            hostname: String::new(),
+        }],
     };
     MeshConfig {
         table: RouteTable { ingress: true, services: vec![service], ..RouteTable::default() },

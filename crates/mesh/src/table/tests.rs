@@ -2,6 +2,7 @@ use model::{acme::Challenge, route::RouteTable};
 
 use super::*;
 use crate::control::LocalTask;
+use crate::names::{Kind, Reply, resolve};
 
 const NETWORK: NetworkId = NetworkId(5);
 
@@ -39,6 +40,7 @@ fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
         node: NodeId(task),
         addresses: vec![NetworkAddress { network: NETWORK, address: Ipv4Addr::new(10, 20, task as u8, 2) }],
         targets: Vec::new(),
+        hostname: String::new(),
     };
     ServiceRoute {
         service: ServiceId(id),
@@ -230,4 +232,18 @@ fn unready_task_takes_traffic_from_itself_only() {
         None,
         "a new one joins the others"
     );
+}
+
+#[test]
+fn a_host_name_leads_to_replicas_of_one_service_and_hides_none() {
+    let mut services = vec![service(1, Vec::new()), service(2, Vec::new())];
+    for (service, names) in services.iter_mut().zip([["etcd-1", "s2"], ["etcd-2", "etcd-1"]]) {
+        service.endpoints.iter_mut().zip(names).for_each(|(it, name)| it.hostname = name.to_owned());
+    }
+    let (table, _) = compile(services);
+    for (name, address) in [("Etcd-1", [10, 20, 1, 2]), ("s2", [10, 20, 255, 2])] {
+        let reply = resolve(&table, &table.networks[0], Ipv4Addr::new(10, 20, 1, 8), name, Kind::A, 0);
+        let Reply::Addresses { addresses, .. } = reply else { panic!("{name}: {reply:?}") };
+        assert_eq!(addresses, [Ipv4Addr::from(address)], "{name}");
+    }
 }

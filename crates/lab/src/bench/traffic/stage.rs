@@ -477,6 +477,7 @@ fn config(lab: &Lab) -> MeshConfig {
                 node: NodeId(1),
                 addresses: Vec::new(),
                 targets: Vec::new(),
+                hostname: String::new(),
             })
             .collect(),
     };
