@@ -38,6 +38,11 @@ impl World {
             let others = store.tasks_of_slot(task.service, task.slot).filter(|other| other.id != task.id);
             others.for_each(|other| self.checks.pairs.insert(task.id, other.id));
         }
+        // One that is stopped as a standby lives a moment longer, beside a start that is under way.
+        for task in store.tasks().filter(|task| !task.is_active() && !task.stands_by()).filter(stood_by) {
+            let placed = before.tasks_of_slot(task.service, task.slot).filter(|other| other.node.is_some());
+            placed.for_each(|other| self.checks.pairs.insert(task.id, other.id));
+        }
         for task in store.tasks().filter(|task| task.is_active() && before.task(task.id).is_none()) {
             let others = store.tasks_of_slot(task.service, task.slot);
             let others: Vec<_> = others
