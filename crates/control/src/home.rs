@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     cluster::UNKNOWN_HOME,
     id::NodeId,
+    item::{FileMount, ItemKind},
     job::JobStatus,
     node::{Node, NodeClass, NodeState},
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
@@ -34,10 +35,20 @@ pub(crate) enum Home {
     /// There.
     At { node: NodeId, volume: String },
     /// Several nodes have a volume of that name, or another one than where it ran: nobody knows
-    /// which is meant. `one_each`: each of several replicas may have had one.
-    Unclear { nodes: Vec<NodeId>, volume: String, one_each: bool },
+    /// which is meant.
+    Unclear { nodes: Vec<NodeId>, volume: String, replicas: Replicas },
     /// The home of `volume` is `node`, and the template's volume `other` is `elsewhere`.
     Apart { node: NodeId, volume: String, other: String, elsewhere: NodeId },
+}
+
+/// The replicas that wait for an [unclear](Home::Unclear) home, which decides the advice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Replicas {
+    One,
+    /// They may run on one node.
+    Several,
+    /// A home for all would leave all but one waiting.
+    OnePerNode,
 }
 
 fn volumes(template: &TaskTemplate) -> impl Iterator<Item = &str> {
@@ -106,15 +117,50 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
         // What another node has may have been restored there, or be of long ago.
         return match nodes.is_empty() {
             true => at(node, volume),
-            false => Home::Unclear { nodes, volume: named(volume), one_each: false },
+            false => Home::Unclear { nodes, volume: named(volume), replicas: Replicas::One },
         };
     }
     narrow(store, service, template, volume, &mut nodes);
     match nodes[..] {
         [] => of_new_volumes(store, service, template, beside),
         [node] => at(node, volume),
-        _ => Home::Unclear { nodes, volume: named(volume), one_each: service.slots().nth(1).is_some() },
+        _ => {
+            let replicas = match (service.slots().nth(1), service.spec.template.placement.max_per_node) {
+                (None, _) => Replicas::One,
+                (Some(_), 1) => Replicas::OnePerNode,
+                (Some(_), _) => Replicas::Several,
+            };
+            let may_take = replicas == Replicas::OnePerNode && users(store, service, volume).next().is_none();
+            match may_take.then(|| one_of(store, service, template, slot, &nodes)).flatten() {
+                Some(node) => at(node, volume),
+                None => Home::Unclear { nodes, volume: named(volume), replicas },
+            }
+        }
     }
+}
+
+/// Which of the copies on `nodes` a slot goes on with that has never run, where each replica has
+/// its own. `None`: it matters which, since a copy would be left out or replicas know their slot.
+fn one_of(
+    store: &Store,
+    service: &Service,
+    template: &TaskTemplate,
+    slot: Slot,
+    nodes: &[NodeId],
+) -> Option<NodeId> {
+    let container = &template.container;
+    // The managers cannot see whether a config's template names the slot: its value is sealed.
+    let is_template = |config: &FileMount| {
+        store.item(ItemKind::Config, &config.name).is_some_and(|item| item.spec.template)
+    };
+    let knows_slot =
+        container.env.values().chain(&container.hostname).any(|text| text.contains(".Task.Slot"))
+            || container.configs.iter().any(is_template);
+    let is_new = |other: &Slot| store.tasks_of_slot(service.id, *other).all(|task| task.node.is_none());
+    let new: Vec<Slot> = service.slots().map(Slot::Replica).filter(is_new).collect();
+    // One each, so that a node that is away keeps only one of them waiting.
+    let rank = new.iter().position(|other| *other == slot).unwrap_or_default();
+    nodes.get(rank).or(nodes.last()).copied().filter(|_| !knows_slot && nodes.len() <= new.len())
 }
 
 /// The nodes of a service's other slots. They have volumes of the same name, which are theirs.
@@ -618,7 +664,7 @@ impl Home {
                      what {here} has of it: orchctl volume set-home {other} {here}"
                 ))
             }
-            Home::Unclear { nodes, volume, one_each } => {
+            Home::Unclear { nodes, volume, replicas } => {
                 let names: Vec<String> = nodes.iter().map(|node| node_name(store, *node)).collect();
                 let who = match &names[..] {
                     [name] => {
@@ -626,13 +672,17 @@ impl Home {
                     }
                     _ => format!("nodes {} have a volume {volume}", names.join(" and ")),
                 };
-                let others = match one_each {
-                    true => {
-                        ", for all replicas; if each node is to go on with its own, make the service global"
-                    }
-                    false => "",
-                };
-                Some(format!("{who}: orchctl volume set-home {volume} NODE{others}"))
+                let set_home = format!("{who}: orchctl volume set-home {volume} NODE");
+                Some(match replicas {
+                    Replicas::One => set_home,
+                    Replicas::Several => format!(
+                        "{set_home}, for all replicas; if each node is to go on with its own, make the service global"
+                    ),
+                    Replicas::OnePerNode => format!(
+                        "{who}, and it is not known which replica had which; make the service global, with a constraint \
+                         for the nodes that are to go on with theirs"
+                    ),
+                })
             }
         }
     }

@@ -616,6 +616,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "constraint" => spec.template.placement.constraints.push(value.parse().expect(at)),
         "spread" => spec.template.placement.spread.push(value.parse().expect(at)),
         "max" => spec.template.placement.max_per_node = value.parse().expect(at),
+        "hostname" => spec.template.container.hostname = Some(value.into()),
         "parallelism" => spec.update.parallelism = value.parse().expect(at),
         "start-first" => spec.update.order = UpdateOrder::StartFirst,
         "stop-first" => spec.update.order = UpdateOrder::StopFirst,
