@@ -25,6 +25,7 @@ mod tests;
 mod volume;
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
@@ -34,7 +35,7 @@ use model::{
     item::{ItemKind, MAX_VALUE},
     job::JobPolicy,
     network::NetworkSpec,
-    service::{Mode, RestartPolicy, ServiceSpec},
+    service::{Mode, RestartPolicy, ServiceSpec, UpdateOrder},
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
 use serde_json::Value;
@@ -128,6 +129,8 @@ struct Known {
     /// By the name in the files, that in the cluster; `None`: the node's own network.
     networks: BTreeMap<String, Option<String>>,
     volumes: BTreeMap<String, volume::Source>,
+    /// The names that volumes without one have got so far, each with the path of its entry.
+    unnamed: RefCell<BTreeMap<String, String>>,
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
     services: BTreeSet<String>,
@@ -637,10 +640,13 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
 fn share_volumes(specs: &mut [ServiceSpec], stack: &str, notes: &Notes) {
     let mut writers: BTreeMap<String, u32> = BTreeMap::new();
     for spec in specs.iter() {
+        // Swarm's users write start-first beside the limit too, which one writer would refuse.
+        let is_apart =
+            spec.template.placement.max_per_node == 1 && spec.update.order != UpdateOrder::StartFirst;
         let replicas = match spec.mode {
-            Mode::Replicated(count) => count,
+            Mode::Replicated(count) if !is_apart => count,
             // One on each node, with a volume of its own.
-            Mode::Global => 1,
+            Mode::Replicated(_) | Mode::Global => 1,
         };
         for volume in spec.template.container.mounts.iter().filter_map(|mount| mount.exclusive_volume()) {
             // The managers count a service without replicas too: anybody may scale it.

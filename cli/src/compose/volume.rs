@@ -167,6 +167,16 @@ fn unnamed(target: &str, path: &str, service: &Section<'_>, known: &Known) -> Mo
     let place: String =
         target.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
     let name = known.scoped(&format!("{short}{place}"));
+    let is_it = |source: &MountSource| matches!(source, MountSource::Volume(other) | MountSource::Remote { name: other, .. } if *other == name);
+    let declared = known.volumes.iter().find(|(_, (source, _))| is_it(source));
+    let earlier = known.unnamed.borrow_mut().insert(name.clone(), path.to_owned());
+    if let Some(other) = declared.map(|(key, _)| format!("volumes.{key}")).or(earlier) {
+        let text = format!(
+            "it would be called {name} and have the same files as {other}; write NAME:{target}, with a name \
+             from below volumes:"
+        );
+        service.notes.problem(path, text);
+    }
     let how = format!("the volume is called {name}, and stays; replicas on one node share it");
     service.notes.remark(path, Verdict::Mapped(how));
     MountSource::Volume(name)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::{
     container::{MountSource, Protocol},
-    service::{Mode, RestartCondition, UpdateOrder},
+    service::{Mode, RestartCondition},
 };
 
 use super::*;

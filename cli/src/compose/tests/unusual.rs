@@ -58,3 +58,29 @@ fn an_unset_variable_is_named_wherever_it_is_no_comment() {
     let named = stack.remarks.iter().map(|remark| &*remark.path).filter(|path| path.starts_with('$'));
     assert_eq!(Vec::from_iter(named), ["${IN_BLOCK}"]);
 }
+
+#[test]
+fn replicas_on_a_node_each_are_the_only_writers_of_their_volume() {
+    let shared = |deploy: &str| {
+        let keys = format!("image: a:1, volumes: ['d:/d'], deploy: {{ replicas: 3, {deploy} }}");
+        let stack = with(&keys, "volumes: { d: {} }").unwrap();
+        let is_told = stack.remarks.iter().any(|remark| remark.path == "volumes.d");
+        let is_shared = stack.services[0].template.container.mounts[0].shared;
+        assert_eq!(is_told, is_shared, "{deploy}");
+        is_shared
+    };
+    assert!(!shared("placement: { max_replicas_per_node: 1 }"));
+    assert!(shared("placement: { max_replicas_per_node: 2 }"));
+    assert!(shared("placement: { max_replicas_per_node: 1 }, update_config: { order: start-first }"));
+}
+
+#[test]
+fn a_volume_without_a_name_is_never_another_one() {
+    let said = refusal("image: a:1, volumes: ['a-data:/db', '/data']", "volumes: { a-data: {} }");
+    assert!(said.contains("services.a.volumes[1]: ") && said.contains("volumes.a-data"), "{said}");
+    let said = refusal("image: a:1, volumes: ['/x/y', { target: /x-y }]", "");
+    assert!(said.contains("services.a.volumes[1]: ") && said.contains("services.a.volumes[0]"), "{said}");
+    let said = refusal("image: a:1, volumes: ['/b/c']", "  a-b: { image: a:1, volumes: ['/c'] }");
+    assert!(said.contains("lab_a-b-c"), "{said}");
+    with("image: a:1, volumes: ['/data']", "  b: { image: a:1, volumes: ['/data'] }").unwrap();
+}
