@@ -163,6 +163,11 @@ fn answer(
             let answer = format!("HTTP/1.1 403 No\r\n{fields}Content-Length: 0\r\n\r\n");
             return stream.write_all(answer.as_bytes()).is_ok();
         }
+        "/status" => {
+            let status = request.target.split_once('?').map_or("", |(_, status)| status);
+            let answer = format!("HTTP/1.1 {status} So\r\nContent-Length: 0\r\n\r\n");
+            return stream.write_all(answer.as_bytes()).is_ok();
+        }
         "/socket" => {
             let answer =
                 "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";

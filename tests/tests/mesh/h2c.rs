@@ -645,8 +645,9 @@ fn a_stream_is_not_reset_when_its_answer_comes_before_the_end_of_its_upload() {
         let answer = soon(client.send_request(request("/", body))).await.unwrap();
         assert_eq!(answer.status(), 413);
         assert_eq!(soon(answer.into_body().collect()).await.unwrap().to_bytes(), "no");
-        // More than the stream's window, so it has to be read.
+        // More than the stream's window, so it has to be read; and for longer than a client may pause.
         for _ in 0..20 {
+            tokio::time::sleep(Duration::from_millis(150)).await;
             soon(sender.send(Frame::data(vec![b'x'; 100_000].into()))).await.expect("no reset");
         }
     });

@@ -32,6 +32,22 @@ fn the_connection_of_a_refused_upload_carries_no_other_request() {
 }
 
 #[test]
+fn a_connection_is_kept_unless_its_replica_has_failed_or_may_have_left_a_body_unread() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backend = Backend::start(1, target);
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut client = Client::connect(port).unwrap();
+    let mut is_kept = |status: u16, body: &str| {
+        assert_eq!(client.ask("PUT", &format!("/status?{status}"), "", body).unwrap().status, status);
+        let before = backend.connections();
+        assert_eq!(client.ask("GET", "/", "", "").unwrap().status, 200);
+        backend.connections() == before
+    };
+    assert!(!is_kept(401, "{}") && !is_kept(500, ""));
+    assert!(is_kept(401, "") && is_kept(303, "{}") && is_kept(429, "{}"));
+}
+
+#[test]
 fn idle_websockets_keep_no_requests_from_their_replica() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backends = [1, 2].map(|task| Backend::start(task, target));

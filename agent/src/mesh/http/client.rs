@@ -46,7 +46,7 @@ const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// How long a client that still sends has time to read why nobody listens.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// The same for one whose upload goes on: browsers read an answer only when they have sent all.
-const LINGER_IN_UPLOAD: Duration = Duration::from_secs(30);
+pub(super) const LINGER_IN_UPLOAD: Duration = Duration::from_secs(30);
 
 /// A client's connection between its bytes and its requests.
 pub struct Client<'a, S> {
@@ -81,6 +81,8 @@ pub struct Asked {
     pub secure: bool,
     /// It may be carried out twice.
     pub idempotent: bool,
+    /// It has a body, kept or not.
+    pub has_body: bool,
     /// How it is answered.
     pub terms: Terms,
     /// When it was there.
@@ -256,6 +258,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
             client,
             secure: from.secure,
             idempotent: retry::is_idempotent(request.method),
+            has_body: !matches!(request.framing, Framing::Empty | Framing::Length(0)),
             terms: Terms {
                 to_head: request.method == "HEAD",
                 closes: request.closes,

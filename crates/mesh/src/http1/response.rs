@@ -58,6 +58,8 @@ impl<'h, 'b> Response<'h, 'b> {
         let mut config = ParserConfig::default();
         // A proxy is to remove them (RFC 9112, 5.1), which writing each field anew does.
         config.allow_spaces_after_header_name_in_responses(true);
+        // Browsers take them, so long policies are written so in many a server's configuration.
+        config.allow_obsolete_multiline_headers_in_responses(true);
         let head = match config.parse_response_with_uninit_headers(&mut parsed, bytes, space) {
             Ok(Status::Complete(head)) => head,
             Ok(Status::Partial) => return Reading::Partial,
@@ -111,7 +113,7 @@ impl<'h, 'b> Response<'h, 'b> {
         })
     }
 
-    /// The fields that go on.
+    /// The fields that go on. A value may have several lines, until it is [forwarded](Self::forward).
     pub fn passed(&self) -> impl Iterator<Item = (&'b str, &'b [u8])> {
         let mut has_length = self.has_chunks || self.status == 204;
         self.fields.iter().filter_map(move |field| match kind(field.name) {
@@ -133,7 +135,12 @@ impl<'h, 'b> Response<'h, 'b> {
         out.push(b' ');
         out.extend_from_slice(self.reason.as_bytes());
         out.extend_from_slice(b"\r\n");
-        self.passed().for_each(|(name, value)| write_field(out, name, value));
+        for (name, value) in self.passed() {
+            match value.contains(&b'\n') {
+                true => write_field(out, name, &in_one_line(value)),
+                false => write_field(out, name, value),
+            }
+        }
         if matches!(self.framing, Framing::Chunked | Framing::Close) && !added.is_old {
             out.extend_from_slice(b"transfer-encoding: chunked\r\n");
         }
@@ -151,6 +158,11 @@ impl<'h, 'b> Response<'h, 'b> {
         }
         out.extend_from_slice(b"\r\n");
     }
+}
+
+/// A folded value with spaces for its line ends (RFC 9112, 5.2).
+fn in_one_line(value: &[u8]) -> Vec<u8> {
+    value.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }).collect()
 }
 
 /// Whether a field may come after a body.

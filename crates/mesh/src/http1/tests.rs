@@ -280,6 +280,18 @@ fn an_answer_goes_on_without_blanks_before_its_colons() {
 }
 
 #[test]
+fn a_field_of_several_lines_goes_on_in_one() {
+    let head = "HTTP/1.1 200 OK\r\nPolicy: a;\r\n b;\n\tc\r\nContent-Length: 5\r\n\r\n";
+    let mut space = space();
+    let Reading::Whole(read) = Response::read(head.as_bytes(), &mut space, false) else {
+        panic!("not whole")
+    };
+    let mut out = Vec::new();
+    read.forward(&mut out, Added::default());
+    assert_eq!(text(&out), "HTTP/1.1 200 OK\r\nPolicy: a;   b; \tc\r\nContent-Length: 5\r\n\r\n");
+}
+
+#[test]
 fn a_body_that_ends_with_its_connection_goes_on_in_chunks() {
     let head = "HTTP/1.0 200 OK\r\nDate: then\r\n\r\n";
     let mut space = space();

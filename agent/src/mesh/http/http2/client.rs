@@ -41,7 +41,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use super::text::{self, Text};
 use crate::mesh::http::{
     MAX_HEAD,
-    client::LINGER,
+    client::{LINGER, LINGER_IN_UPLOAD},
     engine,
     pump::ANSWER_IDLE,
     state::{Arrival, HEAD, IDLE},
@@ -255,7 +255,8 @@ impl Drop for Stream {
         // The library resets a stream whose request is dropped unread, and curl then drops the
         // answer too, such as a 413.
         if let Some(mut rest) = self.request.take_rest() {
-            tokio::spawn(timeout(LINGER, async move { while let Some(Ok(_)) = rest.frame().await {} }));
+            let read = async move { while let Ok(Some(Ok(_))) = timeout(LINGER, rest.frame()).await {} };
+            tokio::spawn(timeout(LINGER_IN_UPLOAD, read));
         }
     }
 }
