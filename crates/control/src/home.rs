@@ -2,9 +2,9 @@
 //! never begins anew on an empty or an older copy.
 //!
 //! A home is stored only by an administrator, a move, a failover or the removal of a node. Otherwise
-//! it is the node where the slot last had a container, or may have one; before its first one, the
-//! node that has a volume of that name, or is about to make it for another service. So what ran
-//! before this rule stays where it is.
+//! it is the node where the slot last had a container, or may have one; before its first one, where
+//! that slot of a removed service had its copy, or the node that has a volume of that name, or is
+//! about to make it for another service. So what ran before this rule stays where it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,6 +95,9 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
         let is_there = |name: &&str| store.node(node).is_some_and(|node| node.facts.volumes.contains(*name));
         return at(node, volumes(template).find(is_there).unwrap_or(volume));
     }
+    if let Some((_, node, volume)) = inherited(store, service, template).into_iter().find(|it| it.0 == slot) {
+        return at(node, volume);
+    }
     let beside = beside();
     // A new one may stand before the one that has data.
     let exists = |name: &&str| !holders(store, service, name).is_empty();
@@ -139,6 +142,37 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     }
 }
 
+/// The slots that have never run and whose copy a removed service has left, each with its node and
+/// the volume that tells.
+fn inherited<'t>(
+    store: &Store,
+    service: &Service,
+    template: &'t TaskTemplate,
+) -> Vec<(Slot, NodeId, &'t str)> {
+    let has_own = service.spec.template.placement.max_per_node == 1 && service.job.is_none();
+    let noted = volumes(template).filter(|_| has_own).find_map(|volume| {
+        let mut all = store.cluster()?.volumes.iter().map(|known| &known.spec);
+        all.find(|known| known.name == volume && !known.slots.is_empty()).map(|known| (volume, &known.slots))
+    });
+    let Some((volume, slots)) = noted.filter(|(volume, _)| users(store, service, volume).next().is_none())
+    else {
+        return Vec::new();
+    };
+    // With other numbers one copy would be left out, and a replica begin without one.
+    let is_noted = |number: u32| slots.binary_search_by_key(&number, |(number, _)| *number).is_ok();
+    if !service.slots().all(is_noted) && slots.iter().any(|(number, _)| service.rank(*number).is_none()) {
+        return Vec::new();
+    }
+    let is_left = |(slot, node, _): &(Slot, NodeId, &str)| {
+        let is_of_other =
+            |task: &Task| task.service == service.id && ![*slot, Slot::HOOK].contains(&task.slot);
+        store.node(*node).is_some_and(|node| node.facts.volumes.contains(volume))
+            && last_of(store, service, template, *slot).is_none()
+            && !store.tasks_on_node(*node).any(is_of_other)
+    };
+    slots.iter().map(|(number, node)| (Slot::Replica(*number), *node, volume)).filter(is_left).collect()
+}
+
 /// Which of the copies on `nodes` a slot goes on with that has never run, where each replica has
 /// its own. `None`: it matters which, since a copy would be left out or replicas know their slot.
 fn one_of(
@@ -156,7 +190,11 @@ fn one_of(
     let knows_slot =
         container.env.values().chain(&container.hostname).any(|text| text.contains(".Task.Slot"))
             || container.configs.iter().any(is_template);
-    let is_new = |other: &Slot| store.tasks_of_slot(service.id, *other).all(|task| task.node.is_none());
+    let left: BTreeSet<Slot> =
+        inherited(store, service, template).into_iter().map(|(slot, ..)| slot).collect();
+    let is_new = |other: &Slot| {
+        !left.contains(other) && store.tasks_of_slot(service.id, *other).all(|task| task.node.is_none())
+    };
     let new: Vec<Slot> = service.slots().map(Slot::Replica).filter(is_new).collect();
     // One each, so that a node that is away keeps only one of them waiting.
     let rank = new.iter().position(|other| *other == slot).unwrap_or_default();
@@ -167,7 +205,8 @@ fn one_of(
 fn nodes_beside(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> BTreeSet<NodeId> {
     let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
     let may_have_one = |task: &&Task| !is_surplus(service, task.slot) || shares(service, template, task);
-    others.filter(may_have_one).filter_map(|task| task.node).collect()
+    let left = inherited(store, service, template).into_iter().filter(|(other, ..)| *other != slot);
+    others.filter(may_have_one).filter_map(|task| task.node).chain(left.map(|(_, node, _)| node)).collect()
 }
 
 /// The home of a slot whose volumes no node has yet. `beside`: the nodes of the other slots.
@@ -212,7 +251,10 @@ pub(crate) fn of_others(
         return Vec::new();
     }
     let others = service.slots().map(Slot::Replica).filter(|other| *other != slot);
-    others.filter_map(|other| last_of(store, service, template, other)?.node).collect()
+    let left = inherited(store, service, template).into_iter();
+    let left =
+        left.filter(|(other, ..)| *other != slot && !is_surplus(service, *other)).map(|(_, node, _)| node);
+    others.filter_map(|other| last_of(store, service, template, other)?.node).chain(left).collect()
 }
 
 /// A volume of the template whose home is about to change: what a new container wrote would be lost.
@@ -679,8 +721,9 @@ impl Home {
                         "{set_home}, for all replicas; if each node is to go on with its own, make the service global"
                     ),
                     Replicas::OnePerNode => format!(
-                        "{who}, and it is not known which replica had which; make the service global, with a constraint \
-                         for the nodes that are to go on with theirs"
+                        "{who}, and it is not known which replica had which; remove copies that are too many \
+                         (orchctl volume rm {volume} --node NODE), or declare one service for each replica, with a \
+                         constraint for its node"
                     ),
                 })
             }

@@ -67,6 +67,10 @@ pub struct VolumeSpec {
     /// is of earlier times, and is set aside before it starts. Written as the fields before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outdated: bool,
+    /// The node of each slot's copy, if the last service that wrote to it and was removed had one
+    /// replica on each node. Written as the fields before.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub slots: Vec<(u32, NodeId)>,
 }
 
 /// A dump that a replica reads into a volume.

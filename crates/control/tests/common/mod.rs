@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use control::{Control, IdSource, Plan};
 use model::{
-    cluster::{Authority, ClusterSettings, Token},
+    cluster::{Authority, ClusterSettings, Object, Token},
     command::{Answer, Command, Decision, Entry, Rejection},
     id::{ClusterId, MemberId, NodeId, ServiceId, TaskId, TokenId},
     identity::{Identity, JoinRole},
@@ -143,6 +143,12 @@ impl World {
         let is_free = |number: &u64| self.store.service(ServiceId(*number)).is_none();
         self.next_service = (self.next_service + 1..).find(is_free).expect("endless");
         let id = ServiceId(self.next_service);
+        // As the leader does; only these have use for it here.
+        for volume in
+            self.store.new_volumes(&spec).into_iter().filter(|_| spec.template.placement.max_per_node == 1)
+        {
+            self.must(Command::Put { object: Object::Volume(volume), expected: None });
+        }
         self.must(Command::CreateService { id, spec: Arc::new(spec) });
         id
     }

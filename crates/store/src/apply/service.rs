@@ -184,6 +184,7 @@ impl Writer<'_> {
         if !old.removing {
             self.unshare(&Resource::new(ResourceKind::Service, &old.spec.name));
             self.note_former_owner(Owner::of(&old.spec));
+            self.keep_slots_of(&old);
         }
         if self.store.tasks_of_service(id).next().is_none() {
             self.remove_service(id);

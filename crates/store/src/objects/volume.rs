@@ -14,7 +14,7 @@ use model::{
     id::{NodeId, ServiceId},
     node::NodeState,
     request::Response,
-    service::{Mode, Service},
+    service::{Mode, Service, Slot},
     share::{Resource, ResourceKind},
     task::{DesiredState, Task},
     volume::{DataNote, DumpLoad, MAX_VOLUMES, MoveStep, Volume, VolumeFailover, VolumeMove, VolumeSpec},
@@ -68,6 +68,7 @@ impl Rules for VolumeSpec {
             restoring: known.restoring,
             moving: known.moving,
             outdated: known.outdated,
+            slots: known.slots,
             ..self.clone()
         })
     }
@@ -381,6 +382,50 @@ impl Writer<'_> {
         if cluster.settings != old.settings {
             self.put_cluster(cluster);
         }
+    }
+
+    /// Remembers [which slot had which copy](VolumeSpec::slots) of the volumes of a service that is
+    /// being removed: its tasks, which tell that, go with it.
+    pub(crate) fn keep_slots_of(&mut self, service: &Service) {
+        let (store, container) = (&*self.store, &service.spec.template.container);
+        let mut changes = Vec::new();
+        for name in container.volumes().filter(|name| service.job.is_none() && container.writes_volume(name))
+        {
+            let Some(known) = VolumeSpec::named(name, store).map(|volume| &volume.spec.slots) else {
+                continue;
+            };
+            let wrote = |task: &&Task| {
+                !task.observed.container.is_empty()
+                    && service.template_of(task.template).is_none_or(|it| it.container.writes_volume(name))
+            };
+            let mut ran: Vec<_> = (store.replicas_of_service(service.id).filter(wrote))
+                .filter_map(|task| match task.slot {
+                    Slot::Replica(number) => Some((task.created, number, task.node?)),
+                    Slot::Node(_) => None,
+                })
+                .collect();
+            ran.sort_unstable();
+            let mut slots = known.clone();
+            for (_, number, node) in &ran {
+                slots.retain(|other| other.0 != *number && other.1 != *node);
+                slots.push((*number, *node));
+            }
+            // The next service has no gaps in its slots, and would take a copy that was given up.
+            slots.retain(|(number, _)| !service.vacant.contains(number));
+            if !ran.is_empty() && service.spec.template.placement.max_per_node != 1 {
+                slots.clear();
+            }
+            slots.sort_unstable();
+            changes.extend((slots != *known).then_some((name, slots)));
+        }
+        let cluster = store.cluster().filter(|_| !changes.is_empty() && !store.has_old_manager());
+        let Some(mut cluster) = cluster.cloned() else { return };
+        for (name, slots) in changes {
+            if let Ok(spec) = spec_of(&mut cluster, name) {
+                spec.slots = slots;
+            }
+        }
+        self.put_cluster(cluster);
     }
 
     /// Forgets that a removed node had volumes of a service that is gone, if nobody misses them and
