@@ -46,6 +46,17 @@ pub(super) fn resources(section: &mut Section<'_>, spec: &mut ServiceSpec) {
     device::devices(section, "gpus", &mut spec.template.container.counted);
 }
 
+/// A successor runs where its volume is, so with one replica on a node it cannot start first.
+pub(super) fn order_for_volumes(section: &Section<'_>, spec: &mut ServiceSpec) {
+    let has_volume = spec.template.container.volumes().next().is_some();
+    if has_volume && spec.template.placement.max_per_node == 1 && spec.update.order == UpdateOrder::StartFirst
+    {
+        spec.update.order = UpdateOrder::StopFirst;
+        let text = "stop-first: the new replica needs the node of its volume, which takes only one";
+        section.notes.remark(&section.at("deploy.update_config.order"), Verdict::Mapped(text.to_owned()));
+    }
+}
+
 /// Tells which keys beside the image `deploy` has replaced.
 pub(super) fn note_overruled(
     section: &Section<'_>,

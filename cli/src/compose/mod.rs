@@ -35,7 +35,7 @@ use model::{
     item::{ItemKind, MAX_VALUE},
     job::JobPolicy,
     network::NetworkSpec,
-    service::{Mode, RestartPolicy, ServiceSpec, UpdateOrder},
+    service::{Mode, RestartPolicy, ServiceSpec},
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
 use serde_json::Value;
@@ -620,7 +620,8 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
     let mut called: BTreeMap<(&str, String), BTreeSet<&str>> = BTreeMap::new();
     for spec in specs {
         for network in &spec.template.container.networks {
-            for name in spec.names_in(network) {
+            let hostname = spec.template.container.hostname.iter().filter(|name| !name.contains(['.', '{']));
+            for name in spec.names_in(network).chain(hostname) {
                 let services = called.entry((network.as_str(), name.to_ascii_lowercase())).or_default();
                 services.insert(short(&spec.name, stack));
             }
@@ -628,8 +629,8 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
     }
     for ((network, name), services) in called.into_iter().filter(|(_, services)| services.len() > 1) {
         let how = format!(
-            "{} are called {name} there, by aliases or links, and everybody finds only one of them \
-             by it; give each a name of its own",
+            "{} are called {name} there, by aliases, links or host names, and everybody finds only one \
+             of them by it; give each a name of its own",
             services.into_iter().collect::<Vec<_>>().join(" and ")
         );
         notes.remark(&format!("networks.{}", short(network, stack)), Verdict::Mapped(how));
@@ -640,11 +641,8 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
 fn share_volumes(specs: &mut [ServiceSpec], stack: &str, notes: &Notes) {
     let mut writers: BTreeMap<String, u32> = BTreeMap::new();
     for spec in specs.iter() {
-        // Swarm's users write start-first beside the limit too, which one writer would refuse.
-        let is_apart =
-            spec.template.placement.max_per_node == 1 && spec.update.order != UpdateOrder::StartFirst;
         let replicas = match spec.mode {
-            Mode::Replicated(count) if !is_apart => count,
+            Mode::Replicated(count) if spec.template.placement.max_per_node != 1 => count,
             // One on each node, with a volume of its own.
             Mode::Replicated(_) | Mode::Global => 1,
         };

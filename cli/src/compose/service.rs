@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::{
     Known, NAMESPACE,
-    deploy::{deploy, note_overruled, platform, resources, restart},
+    deploy::{deploy, note_overruled, order_for_volumes, platform, resources, restart},
     device, env_file, environment,
     flags::{OWN, own_flags, scheduled},
     port,
@@ -67,6 +67,7 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     runtime(&mut section, &mut spec.template.container.runtime);
     security(&mut section, &mut spec);
     mounts(&mut section, &mut spec, known);
+    order_for_volumes(&section, &mut spec);
     let has_ports = section.has("ports");
     for (position, entry) in section.list("ports").into_iter().enumerate() {
         for port in port::entry(entry, &section, position) {
@@ -361,7 +362,7 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
     if let Some(own) = container.hostname.as_ref().filter(|own| *own != name) {
         let how = match own.rsplit("}}").next().is_some_and(|end| end.contains('.')) {
             true => "the container's own name; with a dot others find it by that only if it is an alias too",
-            false => "others find the replica by it once it is ready, and no sooner",
+            false => "others find the replica by it once it is ready, unless another service has that name",
         };
         notes.remark(&section.at("hostname"), Verdict::Mapped(how.into()));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::{
     container::{MountSource, Protocol},
-    service::{Mode, RestartCondition},
+    service::{Mode, RestartCondition, UpdateOrder},
 };
 
 use super::*;

@@ -71,7 +71,25 @@ fn replicas_on_a_node_each_are_the_only_writers_of_their_volume() {
     };
     assert!(!shared("placement: { max_replicas_per_node: 1 }"));
     assert!(shared("placement: { max_replicas_per_node: 2 }"));
-    assert!(shared("placement: { max_replicas_per_node: 1 }, update_config: { order: start-first }"));
+}
+
+#[test]
+fn a_replica_that_has_a_node_and_a_volume_to_itself_stops_first() {
+    let deploy = "deploy: { placement: { max_replicas_per_node: 1 }, update_config: { order: start-first } }";
+    let stack = with(&format!("image: a:1, volumes: ['/d'], {deploy}"), "").unwrap();
+    assert_eq!(stack.services[0].update.order, UpdateOrder::StopFirst);
+    assert!(matches!(verdict(&stack, "services.a.deploy.update_config.order"), Verdict::Mapped(_)));
+    let stack = with(&format!("image: a:1, {deploy}"), "").unwrap();
+    assert_eq!(stack.services[0].update.order, UpdateOrder::StartFirst);
+}
+
+#[test]
+fn a_host_name_that_another_service_has_is_told() {
+    for (own, other) in [("b", "image: b:1"), ("same", "image: b:1, hostname: same")] {
+        let stack = with(&format!("image: a:1, hostname: {own}"), &format!("  b: {{ {other} }}")).unwrap();
+        let told = verdict(&stack, "networks.default");
+        assert!(matches!(told, Verdict::Mapped(text) if text.contains(&format!("a and b are called {own}"))));
+    }
 }
 
 #[test]
