@@ -150,23 +150,27 @@ fn inherited<'t>(
     template: &'t TaskTemplate,
 ) -> Vec<(Slot, NodeId, &'t str)> {
     let has_own = service.spec.template.placement.max_per_node == 1 && service.job.is_none();
-    let noted = volumes(template).filter(|_| has_own).find_map(|volume| {
+    let mut own = volumes(template).filter(|volume| has_own && template.container.writes_volume(volume));
+    let noted = own.find_map(|volume| {
         let mut all = store.cluster()?.volumes.iter().map(|known| &known.spec);
         all.find(|known| known.name == volume && !known.slots.is_empty()).map(|known| (volume, &known.slots))
     });
-    let Some((volume, slots)) = noted.filter(|(volume, _)| users(store, service, volume).next().is_none())
-    else {
-        return Vec::new();
+    let Some((volume, slots)) = noted else { return Vec::new() };
+    // They may be those of a service on other nodes, which has a volume of the same name.
+    let is_excluded = |(number, node): &(u32, NodeId)| {
+        service.rank(*number).is_some()
+            && store.node(*node).is_some_and(|node| !service.spec.template.placement.admits(node))
     };
     // With other numbers one copy would be left out, and a replica begin without one.
     let is_noted = |number: u32| slots.binary_search_by_key(&number, |(number, _)| *number).is_ok();
-    if !service.slots().all(is_noted) && slots.iter().any(|(number, _)| service.rank(*number).is_none()) {
+    let has_others = slots.iter().any(|(number, _)| service.rank(*number).is_none());
+    if (has_others && !service.slots().all(is_noted)) || slots.iter().any(is_excluded) {
         return Vec::new();
     }
     let is_left = |(slot, node, _): &(Slot, NodeId, &str)| {
         let is_of_other =
             |task: &Task| task.service == service.id && ![*slot, Slot::HOOK].contains(&task.slot);
-        store.node(*node).is_some_and(|node| node.facts.volumes.contains(volume))
+        store.node(*node).is_some_and(|node| !node.facts.lacks_volume(volume))
             && last_of(store, service, template, *slot).is_none()
             && !store.tasks_on_node(*node).any(is_of_other)
     };
@@ -246,15 +250,14 @@ pub(crate) fn of_others(
     template: &TaskTemplate,
     slot: Slot,
 ) -> Vec<NodeId> {
-    let has_own = template.container.has_exclusive_volume() && template.placement.max_per_node == 1;
-    if !has_own || slot == Slot::HOOK || service.job.is_some() {
+    let has_own = template.container.has_exclusive_volume();
+    if template.placement.max_per_node != 1 || slot == Slot::HOOK || service.job.is_some() {
         return Vec::new();
     }
-    let others = service.slots().map(Slot::Replica).filter(|other| *other != slot);
-    let left = inherited(store, service, template).into_iter();
-    let left =
-        left.filter(|(other, ..)| *other != slot && !is_surplus(service, *other)).map(|(_, node, _)| node);
-    others.filter_map(|other| last_of(store, service, template, other)?.node).chain(left).collect()
+    let others = service.slots().take_while(|_| has_own).map(Slot::Replica).filter(|other| *other != slot);
+    let left = inherited(store, service, template).into_iter().filter(|(other, ..)| *other != slot);
+    let ran = others.filter_map(|other| last_of(store, service, template, other)?.node);
+    ran.chain(left.map(|(_, node, _)| node)).collect()
 }
 
 /// A volume of the template whose home is about to change: what a new container wrote would be lost.

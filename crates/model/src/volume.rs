@@ -69,8 +69,8 @@ pub struct VolumeSpec {
     pub outdated: bool,
     /// The node of each slot's copy, if the last service that wrote to it and was removed had one
     /// replica on each node. Written as the fields before.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub slots: Vec<(u32, NodeId)>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub slots: Box<[(u32, NodeId)]>,
 }
 
 /// A dump that a replica reads into a volume.

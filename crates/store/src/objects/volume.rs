@@ -405,24 +405,25 @@ impl Writer<'_> {
                 })
                 .collect();
             ran.sort_unstable();
-            let mut slots = known.clone();
+            let mut slots = known.to_vec();
             for (_, number, node) in &ran {
                 slots.retain(|other| other.0 != *number && other.1 != *node);
                 slots.push((*number, *node));
             }
             // The next service has no gaps in its slots, and would take a copy that was given up.
             slots.retain(|(number, _)| !service.vacant.contains(number));
-            if !ran.is_empty() && service.spec.template.placement.max_per_node != 1 {
+            // A single copy is found anyway, and may be moved, which a restored state would not know.
+            if slots.len() == 1 || (!ran.is_empty() && service.spec.template.placement.max_per_node != 1) {
                 slots.clear();
             }
             slots.sort_unstable();
-            changes.extend((slots != *known).then_some((name, slots)));
+            changes.extend((*slots != **known).then_some((name, slots)));
         }
         let cluster = store.cluster().filter(|_| !changes.is_empty() && !store.has_old_manager());
         let Some(mut cluster) = cluster.cloned() else { return };
         for (name, slots) in changes {
             if let Ok(spec) = spec_of(&mut cluster, name) {
-                spec.slots = slots;
+                spec.slots = slots.into();
             }
         }
         self.put_cluster(cluster);
