@@ -225,8 +225,13 @@ impl ReplicaConn {
             let refusal = refuse(StatusCode::BAD_GATEWAY, "the replica changed the protocol unasked\n");
             return Err(Unanswered::Refused(refusal));
         }
-        begun.is_kept &=
-            sending.is_out && !may_lose_next(begun.status, asked.has_body, client.upload.is_some());
+        // Jetty closes without a word after it has refused a body that it did not read
+        // (`findings/jetty-closes-unannounced-after-a-refusal.sh`): the next request would be lost.
+        let may_be_unread = client.upload.is_some() && begun.status >= 300;
+        begun.is_kept &= sending.is_out && !may_be_unread;
+        if begun.is_kept && self.guard.is_some() && may_lose_next(begun.status, asked.has_body) {
+            begun.is_kept = !client.arrival.http.pools.may_discard();
+        }
         Ok(begun)
     }
 
@@ -304,16 +309,13 @@ impl ReplicaConn {
 }
 
 /// Whether the next request on a connection, which may be another client's, could be lost after
-/// such an answer. Not after each error: every closed connection holds a local port for a minute.
-fn may_lose_next(status: u16, has_body: bool, is_upload: bool) -> bool {
+/// such an answer.
+fn may_lose_next(status: u16, has_body: bool) -> bool {
     match status {
         // uvicorn closes without a word after an exception.
         500 => true,
         // Said before a body is read. Python's `http.server` takes it for the next request then.
         401 | 403 | 404 | 405 | 413 | 415 => has_body,
-        // Jetty closes without a word if it has not read all
-        // (`findings/jetty-closes-unannounced-after-a-refusal.sh`).
-        300.. => is_upload,
         _ => false,
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -20,6 +23,9 @@ const IDLE: Duration = Duration::from_secs(4);
 const FRESH: Duration = Duration::from_secs(1);
 /// Idle connections to one port of a replica. More are closed.
 const MOST_IDLE: usize = 128;
+/// Connections that are closed as a precaution between two sweeps, which are a second apart. Each
+/// holds a local port for a minute: at 470 a second a replica could not be reached any more.
+const MOST_DISCARDED: usize = 50;
 
 /// All idle connections.
 #[derive(Debug)]
@@ -28,6 +34,8 @@ pub struct Pools {
     pub http2: Http2Conns,
     /// Those of each thread that take one request at a time.
     http1: Vec<Pool>,
+    /// How often [`Self::may_discard`] was asked since the last sweep.
+    discarded: AtomicUsize,
 }
 
 /// Idle connections of one thread.
@@ -43,7 +51,7 @@ pub fn since(now: Instant, repeatable: bool) -> Option<Instant> {
 impl Default for Pools {
     fn default() -> Self {
         let http1 = (0..workers::count()).map(|_| Pool::default()).collect();
-        Self { http2: Http2Conns::default(), http1 }
+        Self { http2: Http2Conns::default(), http1, discarded: AtomicUsize::new(0) }
     }
 }
 
@@ -51,6 +59,11 @@ impl Pools {
     /// Those of this thread.
     pub fn http1(&self) -> &Pool {
         &self.http1[workers::here()]
+    }
+
+    /// Whether one more connection that seems usable may be closed as a precaution.
+    pub fn may_discard(&self) -> bool {
+        self.discarded.fetch_add(1, Ordering::Relaxed) < MOST_DISCARDED
     }
 
     /// Closes connections to a task.
@@ -70,6 +83,7 @@ impl Pools {
 
     /// Closes connections that were idle for too long.
     pub fn sweep(&self) {
+        self.discarded.store(0, Ordering::Relaxed);
         self.http2.sweep();
         self.http1.iter().for_each(Pool::sweep);
     }
@@ -116,5 +130,18 @@ impl Pool {
             *conn.used() = Instant::now();
             conns.push(conn);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_storm_of_errors_closes_only_so_many_connections_between_two_sweeps() {
+        let pools = Pools::default();
+        assert_eq!((0..1_000).filter(|_| pools.may_discard()).count(), MOST_DISCARDED);
+        pools.sweep();
+        assert!(pools.may_discard());
     }
 }
