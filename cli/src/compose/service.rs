@@ -360,8 +360,11 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
     let (path, notes) = (section.at("networks"), section.notes);
     let container = &mut spec.template.container;
     if let Some(own) = container.hostname.as_ref().filter(|own| *own != name) {
-        let how = match own.rsplit("}}").next().is_some_and(|end| end.contains('.')) {
+        let has_dot =
+            own.split("}}").filter_map(|part| part.split("{{").next()).any(|text| text.contains('.'));
+        let how = match has_dot {
             true => "the container's own name; with a dot others find it by that only if it is an alias too",
+            false if own == "{{.Node.Hostname}}" => "the container's own name; others find the node by it",
             false => "others find the replica by it once it is ready, unless another service has that name",
         };
         notes.remark(&section.at("hostname"), Verdict::Mapped(how.into()));

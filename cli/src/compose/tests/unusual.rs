@@ -84,6 +84,15 @@ fn a_replica_that_has_a_node_and_a_volume_to_itself_stops_first() {
 }
 
 #[test]
+fn a_host_name_that_is_not_published_is_not_promised() {
+    for name in ["a.b", "etcd.{{.Task.Slot}}", "{{.Node.Hostname}}"] {
+        let stack = with(&format!("image: a:1, hostname: '{name}'"), "").unwrap();
+        let told = verdict(&stack, "services.a.hostname");
+        assert!(matches!(told, Verdict::Mapped(text) if text.contains("own name")), "{name}: {told:?}");
+    }
+}
+
+#[test]
 fn a_host_name_that_another_service_has_is_told() {
     for (own, other) in [("b", "image: b:1"), ("same", "image: b:1, hostname: same")] {
         let stack = with(&format!("image: a:1, hostname: {own}"), &format!("  b: {{ {other} }}")).unwrap();
