@@ -19,8 +19,8 @@ use crate::mesh::{proxy::ProxyState, workers};
 /// that we close it, not they.
 const IDLE: Duration = Duration::from_secs(4);
 /// A request that cannot be repeated takes no connection that was idle for longer: the server may
-/// be closing it.
-const FRESH: Duration = Duration::from_secs(1);
+/// be closing it. Some do after a second, which begins before we have their answer.
+const FRESH: Duration = Duration::from_millis(500);
 /// Idle connections to one port of a replica. More are closed.
 const MOST_IDLE: usize = 128;
 /// Connections that are closed as a precaution between two sweeps, which are a second apart. Each
