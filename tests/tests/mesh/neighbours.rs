@@ -48,6 +48,21 @@ fn a_connection_is_kept_unless_its_replica_has_failed_or_may_have_left_a_body_un
 }
 
 #[test]
+fn a_connection_that_a_replica_may_take_for_logged_in_is_not_shared() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backend = Backend::start(1, target);
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut client = Client::connect(port).unwrap();
+    for (scheme, is_kept) in [("NTLM", false), ("negotiate", false), ("Bearer", true)] {
+        let field = format!("Authorization: {scheme} e30=\r\n");
+        assert!(client.ask("GET", "/head", &field, "").unwrap().body.contains(&field));
+        let before = backend.connections();
+        assert_eq!(client.ask("GET", "/", "", "").unwrap().status, 200);
+        assert_eq!(backend.connections() == before, is_kept, "{scheme}");
+    }
+}
+
+#[test]
 fn idle_websockets_keep_no_requests_from_their_replica() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backends = [1, 2].map(|task| Backend::start(task, target));

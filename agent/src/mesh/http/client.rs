@@ -83,6 +83,8 @@ pub struct Asked {
     pub idempotent: bool,
     /// It has a body, kept or not.
     pub has_body: bool,
+    /// Its replica may take the connection for this client's from then on.
+    pub binds_connection: bool,
     /// How it is answered.
     pub terms: Terms,
     /// When it was there.
@@ -258,7 +260,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
             client,
             secure: from.secure,
             idempotent: retry::is_idempotent(request.method),
-            has_body: !matches!(request.framing, Framing::Empty | Framing::Length(0)),
+            has_body: request.framing != Framing::Empty,
+            binds_connection: request.binds_connection,
             terms: Terms {
                 to_head: request.method == "HEAD",
                 closes: request.closes,

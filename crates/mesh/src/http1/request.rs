@@ -35,6 +35,9 @@ pub struct Request<'h, 'b> {
     pub has_trailers: bool,
     /// It has fields that are not passed on, such as those in which a proxy names its client.
     pub has_dropped: bool,
+    /// It logs in by NTLM or Negotiate, which a server may take for all later requests on the same
+    /// connection (RFC 4559, 6).
+    pub binds_connection: bool,
     cookies: usize,
     options: Options<'b>,
     fields: &'h [Header<'b>],
@@ -65,6 +68,7 @@ enum Kind {
     Te,
     Trailer,
     Cookie,
+    Authorization,
 }
 
 impl<'h, 'b> Request<'h, 'b> {
@@ -94,6 +98,7 @@ impl<'h, 'b> Request<'h, 'b> {
         let (mut options, mut host, mut stated, mut is_chunked) = (Options::default(), None, None, false);
         let (mut to_websocket, mut expects, mut takes_trailers) = (false, false, false);
         let (mut has_trailers, mut has_dropped, mut cookies) = (false, false, 0);
+        let mut binds_connection = false;
         for field in fields {
             match kind(field.name) {
                 Kind::Passed => {}
@@ -114,6 +119,7 @@ impl<'h, 'b> Request<'h, 'b> {
                 Kind::Expect => expects |= field.value.eq_ignore_ascii_case(b"100-continue"),
                 Kind::Te => takes_trailers |= has_token(field.value, b"trailers"),
                 Kind::Trailer => has_trailers = true,
+                Kind::Authorization => binds_connection |= is_for_connection(field.value),
             }
         }
         let host = match (named, host) {
@@ -141,6 +147,7 @@ impl<'h, 'b> Request<'h, 'b> {
             takes_trailers,
             has_trailers,
             has_dropped,
+            binds_connection,
             cookies,
             options,
             fields,
@@ -163,8 +170,10 @@ impl<'h, 'b> Request<'h, 'b> {
         let mut has_length = false;
         for field in self.fields {
             match kind(field.name) {
-                Kind::Passed | Kind::Trailer if self.options.name(field.name) => {}
-                Kind::Passed | Kind::Trailer => write_field(out, field.name, field.value),
+                Kind::Passed | Kind::Trailer | Kind::Authorization if self.options.name(field.name) => {}
+                Kind::Passed | Kind::Trailer | Kind::Authorization => {
+                    write_field(out, field.name, field.value)
+                }
                 // One of several that say the same.
                 Kind::Length if std::mem::replace(&mut has_length, true) => {}
                 Kind::Length => {
@@ -281,11 +290,19 @@ fn kind(name: &str) -> Kind {
         7 if is("upgrade") => Kind::Upgrade,
         7 if is("trailer") => Kind::Trailer,
         10 if is("connection") => Kind::Connection,
+        13 if is("authorization") => Kind::Authorization,
         14 if is("content-length") => Kind::Length,
         17 if is("transfer-encoding") => Kind::Transfer,
         _ if fields::is_withheld(name) => Kind::Dropped,
         _ => Kind::Passed,
     }
+}
+
+/// Whether credentials are of a scheme that may hold for their connection.
+fn is_for_connection(credentials: &[u8]) -> bool {
+    let begins =
+        |scheme: &[u8]| credentials.get(..scheme.len()).is_some_and(|it| it.eq_ignore_ascii_case(scheme));
+    begins(b"ntlm") || begins(b"negotiate") || begins(b"kerberos")
 }
 
 /// Whether every line ends in CR LF: a line feed alone is the end of a line to some readers only.
