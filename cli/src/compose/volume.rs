@@ -167,7 +167,10 @@ fn unnamed(target: &str, path: &str, service: &Section<'_>, known: &Known) -> Mo
     let place: String =
         target.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
     let name = known.scoped(&format!("{short}{place}"));
-    let is_it = |source: &MountSource| matches!(source, MountSource::Volume(other) | MountSource::Remote { name: other, .. } if *other == name);
+    let is_it = |source: &MountSource| match source {
+        MountSource::Volume(other) | MountSource::Remote { name: other, .. } => *other == name,
+        MountSource::Bind(_) | MountSource::Tmpfs(_) | MountSource::DockerApi => false,
+    };
     let declared = known.volumes.iter().find(|(_, (source, _))| is_it(source));
     let earlier = known.unnamed.borrow_mut().insert(name.clone(), path.to_owned());
     if let Some(other) = declared.map(|(key, _)| format!("volumes.{key}")).or(earlier) {

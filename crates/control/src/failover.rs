@@ -381,7 +381,7 @@ pub fn moving<'s>(store: &'s Store, name: &str) -> Option<&'s VolumeMove> {
     volume(store, name)?.spec.moving.as_deref()
 }
 
-fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
+pub(crate) fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
     store.cluster()?.volumes.iter().find(|volume| volume.spec.name == name)
 }
 

@@ -152,8 +152,8 @@ fn inherited<'t>(
     let has_own = service.spec.template.placement.max_per_node == 1 && service.job.is_none();
     let mut own = volumes(template).filter(|volume| has_own && template.container.writes_volume(volume));
     let noted = own.find_map(|volume| {
-        let mut all = store.cluster()?.volumes.iter().map(|known| &known.spec);
-        all.find(|known| known.name == volume && !known.slots.is_empty()).map(|known| (volume, &known.slots))
+        let slots = &failover::volume(store, volume)?.spec.slots;
+        (!slots.is_empty()).then_some((volume, slots))
     });
     let Some((volume, slots)) = noted else { return Vec::new() };
     // They may be those of a service on other nodes, which has a volume of the same name.
@@ -175,6 +175,17 @@ fn inherited<'t>(
             && !store.tasks_on_node(*node).any(is_of_other)
     };
     slots.iter().map(|(number, node)| (Slot::Replica(*number), *node, volume)).filter(is_left).collect()
+}
+
+/// The nodes of the copies that other slots than this one have [`inherited`].
+fn inherited_beside(
+    store: &Store,
+    service: &Service,
+    template: &TaskTemplate,
+    slot: Slot,
+) -> impl Iterator<Item = NodeId> {
+    let others = inherited(store, service, template).into_iter().filter(move |(other, ..)| *other != slot);
+    others.map(|(_, node, _)| node)
 }
 
 /// Which of the copies on `nodes` a slot goes on with that has never run, where each replica has
@@ -209,8 +220,8 @@ fn one_of(
 fn nodes_beside(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> BTreeSet<NodeId> {
     let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
     let may_have_one = |task: &&Task| !is_surplus(service, task.slot) || shares(service, template, task);
-    let left = inherited(store, service, template).into_iter().filter(|(other, ..)| *other != slot);
-    others.filter(may_have_one).filter_map(|task| task.node).chain(left.map(|(_, node, _)| node)).collect()
+    let ran = others.filter(may_have_one).filter_map(|task| task.node);
+    ran.chain(inherited_beside(store, service, template, slot)).collect()
 }
 
 /// The home of a slot whose volumes no node has yet. `beside`: the nodes of the other slots.
@@ -250,14 +261,15 @@ pub(crate) fn of_others(
     template: &TaskTemplate,
     slot: Slot,
 ) -> Vec<NodeId> {
-    let has_own = template.container.has_exclusive_volume();
     if template.placement.max_per_node != 1 || slot == Slot::HOOK || service.job.is_some() {
         return Vec::new();
     }
-    let others = service.slots().take_while(|_| has_own).map(Slot::Replica).filter(|other| *other != slot);
-    let left = inherited(store, service, template).into_iter().filter(|(other, ..)| *other != slot);
-    let ran = others.filter_map(|other| last_of(store, service, template, other)?.node);
-    ran.chain(left.map(|(_, node, _)| node)).collect()
+    let mut nodes: Vec<NodeId> = inherited_beside(store, service, template, slot).collect();
+    if template.container.has_exclusive_volume() {
+        let others = service.slots().map(Slot::Replica).filter(|other| *other != slot);
+        nodes.extend(others.filter_map(|other| last_of(store, service, template, other)?.node));
+    }
+    nodes
 }
 
 /// A volume of the template whose home is about to change: what a new container wrote would be lost.

@@ -58,7 +58,7 @@ impl<'h, 'b> Response<'h, 'b> {
         let mut config = ParserConfig::default();
         // A proxy is to remove them (RFC 9112, 5.1), which writing each field anew does.
         config.allow_spaces_after_header_name_in_responses(true);
-        // Browsers take them, so long policies are written so in many a server's configuration.
+        // Clients such as curl take them, and some servers send long policies so.
         config.allow_obsolete_multiline_headers_in_responses(true);
         let head = match config.parse_response_with_uninit_headers(&mut parsed, bytes, space) {
             Ok(Status::Complete(head)) => head,

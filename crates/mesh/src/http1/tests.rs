@@ -235,17 +235,23 @@ fn an_answer_ends_where_the_standard_says() {
     }
 }
 
-#[test]
-fn an_answer_goes_on_without_what_was_for_one_connection() {
-    let head = "HTTP/1.1 200 Fine\r\nServer: x\r\nConnection: X-Mine, keep-alive\r\nX-Mine: 1\r\nKeep-Alive: 5\r\n\
-                Content-Length: 5\r\nContent-Length: 5\r\nUpgrade: h2c\r\n\r\n";
+/// The head of an answer as a client gets it.
+fn passed_on(head: &str, added: Added<'_>) -> Vec<u8> {
     let mut space = space();
     let Reading::Whole(read) = Response::read(head.as_bytes(), &mut space, false) else {
         panic!("not whole")
     };
     let mut out = Vec::new();
-    read.forward(
-        &mut out,
+    read.forward(&mut out, added);
+    out
+}
+
+#[test]
+fn an_answer_goes_on_without_what_was_for_one_connection() {
+    let head = "HTTP/1.1 200 Fine\r\nServer: x\r\nConnection: X-Mine, keep-alive\r\nX-Mine: 1\r\nKeep-Alive: 5\r\n\
+                Content-Length: 5\r\nContent-Length: 5\r\nUpgrade: h2c\r\n\r\n";
+    let out = passed_on(
+        head,
         Added { cookie: Some("a=b"), date: Some("today"), connection: Some("close"), is_old: false },
     );
     assert_eq!(
@@ -258,48 +264,28 @@ fn an_answer_goes_on_without_what_was_for_one_connection() {
 fn what_a_replica_says_of_its_connection_takes_no_length_and_no_date_away() {
     let head =
         "HTTP/1.1 200 OK\r\nConnection: Content-Length, Date\r\nDate: then\r\nContent-Length: 5\r\n\r\n";
-    let mut space = space();
-    let Reading::Whole(read) = Response::read(head.as_bytes(), &mut space, false) else {
-        panic!("not whole")
-    };
-    let mut out = Vec::new();
-    read.forward(&mut out, Added { date: Some("today"), ..Added::default() });
+    let out = passed_on(head, Added { date: Some("today"), ..Added::default() });
     assert_eq!(text(&out), "HTTP/1.1 200 OK\r\nContent-Length: 5\r\ndate: today\r\n\r\n");
 }
 
 #[test]
 fn an_answer_goes_on_without_blanks_before_its_colons() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type : text/html\r\nContent-Length\t: 5\r\n\r\n";
-    let mut space = space();
-    let Reading::Whole(read) = Response::read(head.as_bytes(), &mut space, false) else {
-        panic!("not whole")
-    };
-    let mut out = Vec::new();
-    read.forward(&mut out, Added::default());
+    let out = passed_on(head, Added::default());
     assert_eq!(text(&out), "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: 5\r\n\r\n");
 }
 
 #[test]
 fn a_field_of_several_lines_goes_on_in_one() {
     let head = "HTTP/1.1 200 OK\r\nPolicy: a;\r\n b;\n\tc\r\nContent-Length: 5\r\n\r\n";
-    let mut space = space();
-    let Reading::Whole(read) = Response::read(head.as_bytes(), &mut space, false) else {
-        panic!("not whole")
-    };
-    let mut out = Vec::new();
-    read.forward(&mut out, Added::default());
+    let out = passed_on(head, Added::default());
     assert_eq!(text(&out), "HTTP/1.1 200 OK\r\nPolicy: a;   b; \tc\r\nContent-Length: 5\r\n\r\n");
 }
 
 #[test]
 fn a_body_that_ends_with_its_connection_goes_on_in_chunks() {
     let head = "HTTP/1.0 200 OK\r\nDate: then\r\n\r\n";
-    let mut space = space();
-    let Reading::Whole(read) = Response::read(head.as_bytes(), &mut space, false) else {
-        panic!("not whole")
-    };
-    let mut out = Vec::new();
-    read.forward(&mut out, Added { date: Some("today"), ..Added::default() });
+    let out = passed_on(head, Added { date: Some("today"), ..Added::default() });
     assert_eq!(text(&out), "HTTP/1.1 200 OK\r\nDate: then\r\ntransfer-encoding: chunked\r\n\r\n");
 }
 

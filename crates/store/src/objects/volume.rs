@@ -104,10 +104,7 @@ impl Store {
         let has_data = |it: &&Service| it.spec.template.container.volumes().any(|name| name == volume);
         let mut last: BTreeMap<_, &Task> = BTreeMap::new();
         for service in self.services_with(volume).filter(has_data) {
-            let wrote = |task: &&Task| {
-                !task.observed.container.is_empty()
-                    && service.template_of(task.template).is_none_or(|it| it.container.writes_volume(volume))
-            };
+            let wrote = |task: &&Task| has_written(service, task, volume);
             // Each run of a cron is a service of its own.
             let writer = service.job.as_ref().and_then(|job| job.cron).map(|run| run.cron).ok_or(service.id);
             for task in self.replicas_of_service(service.id).filter(wrote) {
@@ -119,6 +116,12 @@ impl Store {
         }
         last.into_values().filter_map(|task| task.node).collect()
     }
+}
+
+/// Whether a task has had a container that writes to a volume, or may have: its template is gone.
+fn has_written(service: &Service, task: &Task, volume: &str) -> bool {
+    !task.observed.container.is_empty()
+        && service.template_of(task.template).is_none_or(|it| it.container.writes_volume(volume))
 }
 
 fn spec_of<'c>(cluster: &'c mut Cluster, volume: &str) -> Result<&'c mut VolumeSpec, Rejection> {
@@ -394,10 +397,7 @@ impl Writer<'_> {
             let Some(known) = VolumeSpec::named(name, store).map(|volume| &volume.spec.slots) else {
                 continue;
             };
-            let wrote = |task: &&Task| {
-                !task.observed.container.is_empty()
-                    && service.template_of(task.template).is_none_or(|it| it.container.writes_volume(name))
-            };
+            let wrote = |task: &&Task| has_written(service, task, name);
             let mut ran: Vec<_> = (store.replicas_of_service(service.id).filter(wrote))
                 .filter_map(|task| match task.slot {
                     Slot::Replica(number) => Some((task.created, number, task.node?)),
