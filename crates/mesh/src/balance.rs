@@ -60,6 +60,8 @@ pub enum Failure {
     Withdrawn,
     /// The connection broke before the answer began.
     Broken,
+    /// What came back is no HTTP/1.1.
+    Malformed,
     /// The answer did not begin in the time that the port declares.
     Late,
     /// The replica hangs, and another one can answer the request.
@@ -318,7 +320,7 @@ impl Balancer {
         health.strikes += 1;
         let enough = match failure {
             Failure::Unreachable | Failure::Withdrawn => true,
-            Failure::Broken => health.probing || health.strikes >= STRIKES,
+            Failure::Broken | Failure::Malformed => health.probing || health.strikes >= STRIKES,
             Failure::Late | Failure::Hung => false,
         };
         if !enough || is_out {

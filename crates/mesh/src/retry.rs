@@ -92,7 +92,7 @@ pub fn may_retry(failure: Failure, attempt: Attempt, budget: &mut Budget) -> boo
     }
     match failure {
         Failure::Unreachable | Failure::Withdrawn => attempt.body != Body::Begun,
-        Failure::Broken | Failure::Late | Failure::Hung => {
+        Failure::Broken | Failure::Malformed | Failure::Late | Failure::Hung => {
             attempt.idempotent && attempt.body == Body::Kept && budget.withdraw()
         }
     }

@@ -275,7 +275,7 @@ impl ReplicaConn {
         terms: Terms,
         cookie: Option<&str>,
     ) -> Poll<Result<Begun, Unanswered>> {
-        let broken = || Poll::Ready(Err(Unanswered::Failed(Failure::Broken)));
+        let fails = |failure| Poll::Ready(Err(Unanswered::Failed(failure)));
         // The replica works, and another one would give this client the same answer.
         let too_large = || refused(StatusCode::BAD_GATEWAY, HEAD_TOO_LARGE);
         BUFFER.with_borrow_mut(|buffer| {
@@ -284,9 +284,9 @@ impl ReplicaConn {
                 match Pin::new(&mut self.transport).poll_read(cx, &mut into) {
                     Poll::Ready(Ok(())) if !into.filled().is_empty() => {}
                     Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
-                        return Poll::Ready(Err(Unanswered::Failed(Failure::Unreachable)));
+                        return fails(Failure::Unreachable);
                     }
-                    Poll::Ready(_) => return broken(),
+                    Poll::Ready(_) => return fails(Failure::Broken),
                     Poll::Pending => return Poll::Pending,
                 }
                 let bytes = if read.is_empty() {
@@ -297,7 +297,7 @@ impl ReplicaConn {
                 };
                 match Begun::read(bytes, terms, cookie) {
                     Reading::Whole(begun) => return Poll::Ready(Ok(begun)),
-                    Reading::Malformed(_) => return broken(),
+                    Reading::Malformed(_) => return fails(Failure::Malformed),
                     Reading::TooLarge => return too_large(),
                     Reading::Partial if bytes.len() > MAX_HEAD => return too_large(),
                     Reading::Partial if read.is_empty() => read.extend_from_slice(into.filled()),
@@ -327,7 +327,7 @@ fn refused<T>(status: StatusCode, sentence: &'static str) -> Poll<Result<T, Unan
 /// A replica that hangs up on a body may not want it. That says nothing of the replica, or anybody
 /// could have it left out by broken uploads; one that has died refuses the next connection.
 fn failed(failure: Failure, is_unfinished: bool) -> Unanswered {
-    if is_unfinished && failure == Failure::Broken {
+    if is_unfinished && matches!(failure, Failure::Broken | Failure::Malformed) {
         Unanswered::Refused(in_words(failure))
     } else {
         Unanswered::Failed(failure)

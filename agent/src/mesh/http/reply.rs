@@ -12,6 +12,8 @@ pub const BODY_LATE: &str = "the request's body did not come\n";
 /// What is said of a body that is none.
 pub const BODY_BROKEN: &str = "the request's body broke off or is malformed\n";
 const NO_SERVICE: &str = "no service answers to this host and path; one with .. or // in it may be refused because servers differ in how they read it\n";
+const NOT_HTTP1: &str =
+    "the replica's answer is no valid HTTP/1.1; does its port speak TLS, HTTP/2 or another protocol?\n";
 
 /// What an authority that issues certificates looks for.
 pub fn found(answer: &str) -> Reply {
@@ -78,6 +80,7 @@ pub fn in_words(failure: Failure) -> Reply {
             refuse(StatusCode::SERVICE_UNAVAILABLE, "no replica takes the request\n")
         }
         Failure::Broken => refuse(StatusCode::BAD_GATEWAY, "the replica broke the connection\n"),
+        Failure::Malformed => refuse(StatusCode::BAD_GATEWAY, NOT_HTTP1),
         Failure::Late | Failure::Hung => {
             refuse(StatusCode::GATEWAY_TIMEOUT, "the replica did not answer in time\n")
         }

@@ -107,7 +107,9 @@ async fn open(
     let opened = dial::open_local(proxy, task, local.address, port, client).await;
     opened.map(|backend| (backend, local.service)).map_err(|failure| match failure {
         Failure::Withdrawn => Answer::Draining,
-        Failure::Unreachable | Failure::Broken | Failure::Late | Failure::Hung => Answer::Unreachable,
+        Failure::Unreachable | Failure::Broken | Failure::Malformed | Failure::Late | Failure::Hung => {
+            Answer::Unreachable
+        }
     })
 }
 
