@@ -11,7 +11,7 @@ use model::{
     item::ItemKind,
     node::NodeClass,
     request::{ApiError, ErrorCode, ExecPlace},
-    service::{Service, Slot},
+    service::{Mode, Service, Slot},
     task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, Volume, VolumeSpec},
 };
@@ -223,10 +223,21 @@ impl Manager {
             _ => {
                 let names: Vec<String> = nodes.into_iter().map(|node| self.node_name(node)).collect();
                 let names = names.join(" and ");
-                Err(conflict(format!(
-                    "nodes {names} each have a volume \"{volume}\": name the one that is meant, or make it the \
-                     home: orchctl volume set-home {volume} NODE"
-                )))
+                // A home would stop all of their replicas but one.
+                let has_copy_each = |it: &&Service| {
+                    let is_spread = it.spec.template.placement.max_per_node == 1 && it.job.is_none();
+                    is_spread && matches!(it.spec.mode, Mode::Replicated(2..)) && writes(it, volume)
+                };
+                let advice = match self.store.services().find(has_copy_each).map(|it| &it.spec.name) {
+                    Some(service) => format!(
+                        "each replica of service {service} has its own, which cannot be moved; for other work name \
+                         one with --node"
+                    ),
+                    None => format!(
+                        "name the one that is meant, or make it the home: orchctl volume set-home {volume} NODE"
+                    ),
+                };
+                Err(conflict(format!("nodes {names} each have a volume \"{volume}\": {advice}")))
             }
         }
     }

@@ -211,6 +211,14 @@ fn move_of_a_volume_that_two_nodes_have_says_how_to_name_its_home() {
     world.run_for(std::time::Duration::from_secs(5));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("either may be meant");
     assert!(refused.message.contains("orchctl volume set-home data NODE"), "{refused}");
+
+    let mut each = (*world.store(ONE).service_by_name("db").expect("known").spec).clone();
+    (each.name, each.mode, each.template.placement.max_per_node) = ("each".into(), Mode::Replicated(2), 1);
+    world.admin(Request::RemoveService("db".into()));
+    world.until("it is gone", |world| world.store(ONE).services().next().is_none());
+    world.admin(Request::CreateService(each.into()));
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("either may be meant").message;
+    assert!(refused.contains("service each has its own") && !refused.contains("set-home"), "{refused}");
 }
 
 #[test]
