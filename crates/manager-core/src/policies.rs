@@ -1,6 +1,6 @@
 //! Policies: how they come, and what they say about what is there.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use model::{
     access::UserRole,
@@ -77,12 +77,15 @@ pub(crate) fn against_policies(store: &Store, last_entry: ClusterTime) -> impl I
     };
     let mut verdicts = store.out_of_policy(policies, false);
     verdicts.sort_by_cached_key(|(what, _)| !has_stopped(what));
+    let for_all = if verdicts.is_empty() { Vec::new() } else { store.out_of_policy_for_admins() };
+    let for_all: BTreeSet<String> = for_all.into_iter().map(|(what, _)| what).collect();
     verdicts.into_iter().map(move |(what, refusal)| {
         let mut rules: Vec<&str> = refusal.breaches.iter().map(|breach| breach.rule.as_str()).collect();
         rules.dedup();
         let refused = match has_stopped(&what) {
             true => "its runs are refused",
-            false => "runs, and a change of it would be refused",
+            false if for_all.contains(&what) => "runs, and a change of it would be refused",
+            false => "runs, and unless an admin makes it, a change of it would be refused",
         };
         let why = format!("{refused} by {}; see orchctl policy check", rules.join(", "));
         Waiting::new(what, why, since)

@@ -385,11 +385,20 @@ impl Store {
     /// Services and crons that would be refused if they came today under these policies, each as `kind name`; with `asks_owners` as if
     /// a team brought them that may name only what is its own.
     pub fn out_of_policy(&self, policies: &[Policy], asks_owners: bool) -> Vec<(String, Refusal)> {
-        let own_ports = self.own_ports();
-        let site = host::Site { policies, own_ports: &own_ports, is_admin: false, asks_owners };
+        let own_ports = &self.own_ports();
+        self.refused_at(&host::Site { policies, own_ports, is_admin: false, asks_owners })
+    }
+
+    /// The part of [`Self::out_of_policy`] that today's policies would refuse to an admin too.
+    pub fn out_of_policy_for_admins(&self) -> Vec<(String, Refusal)> {
+        let (policies, own_ports) = (self.policies(), &self.own_ports());
+        self.refused_at(&host::Site { policies, own_ports, is_admin: true, asks_owners: false })
+    }
+
+    fn refused_at(&self, site: &host::Site<'_>) -> Vec<(String, Refusal)> {
         let verdict = |what: String, spec: &ServiceSpec| {
-            let mut breaches = review(spec, policies);
-            breaches.extend(host::findings(spec, &site));
+            let mut breaches = review(spec, site.policies);
+            breaches.extend(host::findings(spec, site));
             (!breaches.is_empty()).then(|| (what.clone(), Refusal { what, breaches }))
         };
         let is_over =

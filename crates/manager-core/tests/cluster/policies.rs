@@ -128,3 +128,17 @@ fn what_a_declaration_names_of_its_nodes_is_asked_when_it_is_new_and_never_of_th
     let rules: Vec<&str> = found[0].1.breaches.iter().map(|breach| breach.rule.as_str()).collect();
     assert_eq!((found[0].0.as_str(), rules), ("service web", vec!["grants.binds", "certificates"]));
 }
+
+#[test]
+fn status_says_that_an_admin_may_change_what_only_an_admin_could_declare() {
+    let mut world = World::new(65);
+    world.admin(Request::CreateService(ServiceSpec { ports: Vec::new(), ..old("web") }.into()));
+    let why = |world: &mut World| {
+        let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
+        let mut reasons = status.waiting.iter().map(|waiting| waiting.why.clone());
+        reasons.find(|why| why.contains("grants.binds")).expect("it is told")
+    };
+    assert!(why(&mut world).contains("unless an admin makes it"));
+    world.admin(set());
+    assert!(!why(&mut world).contains("admin"));
+}
