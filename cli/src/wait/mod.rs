@@ -289,8 +289,29 @@ pub async fn begin_removal(client: &Client, views: &[ServiceView]) -> Result<u64
     for view in views {
         index = client.change(Request::RemoveService(view.service.id.to_string())).await?.1;
         warn_of_replicas_out_of_reach(view, |_| true);
+        for volume in volumes_of_removed_nodes(view) {
+            output::warn(format!(
+                "service {} waited for volume {volume} of a removed node; deployed again, it may begin with an \
+                 empty one without waiting",
+                view.service.spec.name
+            ));
+        }
     }
     Ok(index)
+}
+
+/// The volumes of a service of which a replica waits whose last container was on a removed node.
+fn volumes_of_removed_nodes(view: &ServiceView) -> impl Iterator<Item = &str> {
+    let was_on_removed = |waiting: &Task| {
+        let ran = view.tasks.iter().filter(|it| it.slot == waiting.slot && !it.observed.container.is_empty());
+        let node = ran.max_by_key(|it| it.created).and_then(|it| it.node);
+        node.is_some_and(|node| view.nodes.iter().all(|known| known.id != node))
+    };
+    let mut waiting = view.tasks.iter().filter(|task| task.is_active() && task.node.is_none());
+    // Managers that do not say how many tasks are wanted name no nodes either.
+    let waits = view.wanted.is_some() && waiting.any(was_on_removed);
+    let container = &view.service.spec.template.container;
+    container.volumes().filter(move |volume| waits && container.writes_volume(volume))
 }
 
 /// Warns of the tasks that are to go, as `goes` says, and whose node is down: nobody stops them or

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
+    container::{Mount, MountSource},
     id::{Generation, NodeId, ServiceId, TaskId},
     node::{NodeClass, NodeState},
     request::{PreviewedMove, ServiceView, TaskNode, TaskRow},
@@ -515,4 +516,19 @@ fn a_rebalance_says_why_a_replica_has_stayed() {
         ["ispyb.1 was to go to h2, and is on h1: its successor on h2 did not serve: no such directory"]
     );
     assert_eq!(moved[0].to, "h1");
+}
+
+#[test]
+fn a_removal_names_the_volume_for_which_a_replica_waits_since_its_node_was_removed() {
+    let (mut db, mut ran) = (service(1), stopping(1, 1));
+    let source = MountSource::Volume("rows".into());
+    let mount = Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false };
+    Arc::make_mut(&mut db.spec).template.container.mounts.push(mount);
+    ran.observed.container = "c1".into();
+    let tasks = vec![ran, Task { node: None, ..task(2, 1, 2, TaskState::Pending) }];
+    let named = |view: &ServiceView| super::volumes_of_removed_nodes(view).collect::<String>();
+    let mut view = ServiceView { service: db, tasks, nodes: Vec::new(), wanted: Some(1) };
+    assert_eq!(named(&view), "rows");
+    view.tasks[1].node = Some(NodeId(2));
+    assert_eq!(named(&view), "", "it has another home");
 }
