@@ -94,10 +94,18 @@ impl ServiceSpec {
         if container.lease.is_some() {
             return chosen(false, "one container at a time has the lease");
         }
+        let has_port = container.ports.iter().any(|port| port.published != 0);
+        let keeps_node = self.mode == Mode::Global || container.volumes().next().is_some();
         match self.update.order {
             UpdateOrder::StopFirst => return chosen(false, "declared"),
             UpdateOrder::StartFirst if container.has_exclusive_volume() => {
                 return chosen(false, "one container at a time writes to its volume");
+            }
+            UpdateOrder::StartFirst if keeps_node && has_port => {
+                return chosen(false, "the new replica needs the old one's node, and its port there");
+            }
+            UpdateOrder::StartFirst if keeps_node && self.template.placement.max_per_node == 1 => {
+                return chosen(false, "the new replica needs the old one's node, which takes only one");
             }
             UpdateOrder::StartFirst => return chosen(true, "declared"),
             UpdateOrder::Auto => {}
@@ -108,7 +116,7 @@ impl ServiceSpec {
         if self.mode == Mode::Global {
             return chosen(false, "a global service has one replica on a node");
         }
-        if container.ports.iter().any(|port| port.published != 0) {
+        if has_port {
             return chosen(false, "two replicas cannot have one port of a node");
         }
         if container.writes_data() {

@@ -437,6 +437,11 @@ fn warnings_name_what_will_hurt() {
         spec.template.container.ports = vec![port(1, 0), port(8080, 80)];
     });
     assert_eq!(paths(&warnings), ["template.container.ports[1].published"]);
+    let warnings = lint(|spec| {
+        (spec.mode, spec.update.order) = (Mode::Global, UpdateOrder::StartFirst);
+        spec.template.container.ports = vec![port(8080, 80)];
+    });
+    assert_eq!(paths(&warnings), ["update.order"]);
     let grace = |seconds| {
         move |spec: &mut ServiceSpec| {
             spec.template.container.stop_grace = Some(Duration::from_secs(seconds));

@@ -19,7 +19,10 @@ pub fn lint_service(spec: &ServiceSpec) -> Vec<Problem> {
     stops(&mut problems, container);
     rabbitmq(&mut problems, container);
     templates(&mut problems, container);
-    if spec.update.order == UpdateOrder::StartFirst {
+    let order = spec.order();
+    if spec.update.order == UpdateOrder::StartFirst && !order.start_first {
+        problems.add("update.order", format!("the old replica is stopped first all the same: {}", order.why));
+    } else if spec.update.order == UpdateOrder::StartFirst {
         for (position, port) in container.ports.iter().enumerate().filter(|(_, port)| port.published != 0) {
             let message = format!(
                 "host port {} is held by the old replica while the new one starts: start-first needs another node for \
