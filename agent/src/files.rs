@@ -374,10 +374,10 @@ mod tests {
         let route = ServiceRoute {
             service: ServiceId(1),
             name: "web".into(),
-            aliases: Vec::new(),
             addresses: Vec::new(),
             ports: vec![port],
             endpoints: Vec::new(),
+            ..ServiceRoute::default()
         };
         let mut table = RouteTable { services: vec![route], ..RouteTable::default() };
         for value in ["one", "another"] {

@@ -474,10 +474,10 @@ mod tests {
             ServiceRoute {
                 service: ServiceId(service),
                 name: String::new(),
-                aliases: Vec::new(),
                 addresses: Vec::new(),
                 ports: Vec::new(),
                 endpoints: tasks.iter().map(endpoint).collect(),
+                ..ServiceRoute::default()
             }
         };
         let routes = [route(1, &[1, 2, 3]), route(2, &[4])];

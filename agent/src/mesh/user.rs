@@ -230,10 +230,10 @@ mod tests {
             config.table.services.push(ServiceRoute {
                 service: ServiceId(1),
                 name: "web".into(),
-                aliases: Vec::new(),
                 addresses: Vec::new(),
                 ports: vec![IngressPort { published: 443, target: 80, http, proxy_protocol: false }],
                 endpoints: Vec::new(),
+                ..ServiceRoute::default()
             });
             Storage::new(agent.path()).save(&config).unwrap();
             reads_files_as_root(agent.path())

@@ -4,19 +4,17 @@
 //! The mesh is a process of its own. It is given a whole configuration whenever something in it changed; it answers when it goes by
 //! it, and the managers are told. Without a mesh nothing waits for it.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
 use mesh::control::{LocalTask, MeshConfig};
 use model::{
     acme::Challenge,
+    container::ContainerSpec,
     id::{NodeId, ServiceId, TaskId},
     route::{IngressPort, NetworkAddress, NetworkRoute, PeerRoute, RouteTable, RouteVersion, ServiceRoute},
     sealed::Clear,
     session::{AgentMessage, Assignment, RouteChange, Seen},
+    stack::NAMESPACE,
     task::{DesiredState, Health},
     time::Instant,
     traffic::ServiceCounts,
@@ -305,18 +303,24 @@ impl Agent {
         if let Some(before) = self.traffic.before.as_mut().filter(|_| self.traffic.is_listed) {
             before.locals.retain(|local| self.tasks.get(&local.task).is_some_and(Task::has_unseen));
             before.members.retain(|own| before.locals.iter().any(|local| own.contains(&local.address)));
-            before.resolvers.retain(|(own, _)| before.members.iter().any(|member| member.contains(own)));
+            let is_member = |own: &Ipv4Addr| before.members.iter().any(|member| member.contains(own));
+            before.resolvers.retain(|(own, _)| is_member(own));
+            before.stacks.retain(|(own, _)| is_member(own));
         }
-        let (mut members, mut resolvers) = (self.members(), self.resolvers());
+        let mut members = self.members();
+        let mut resolvers = self.by_address(|spec| Some(&spec.runtime.dns).filter(|own| !own.is_empty()));
+        let mut stacks = self.by_address(|spec| spec.labels.get(NAMESPACE));
         if let Some(before) = &self.traffic.before {
             members.extend_from_slice(&before.members);
             resolvers.extend_from_slice(&before.resolvers);
+            stacks.extend_from_slice(&before.stacks);
         }
         let locals = self.locals();
         let traffic = &mut self.traffic;
         if !traffic.changed
             && traffic.given.as_ref().is_some_and(|given| {
-                (&given.locals, &given.members, &given.resolvers) == (&locals, &members, &resolvers)
+                (&given.locals, &given.members) == (&locals, &members)
+                    && (&given.resolvers, &given.stacks) == (&resolvers, &stacks)
             })
         {
             return;
@@ -332,6 +336,7 @@ impl Agent {
             listen: traffic.listen.clone().filter(|_| !traffic.outbound || traffic.gives_images),
             members,
             resolvers,
+            stacks,
         };
         traffic.changed = false;
         if traffic.given.as_ref() != Some(&config) {
@@ -340,16 +345,13 @@ impl Agent {
         }
     }
 
-    /// The addresses of containers with name servers of their own.
-    fn resolvers(&self) -> Vec<(Ipv4Addr, Vec<IpAddr>)> {
-        let with_own = self.tasks.values().filter_map(|task| {
-            let servers = &task.spec()?.runtime.dns;
-            (!servers.is_empty()).then_some((task, servers))
-        });
-        let addresses = with_own.flat_map(|(task, servers)| {
+    /// The addresses of running containers, each with what `of` finds in its declaration.
+    fn by_address<T: Clone>(&self, of: fn(&ContainerSpec) -> Option<&T>) -> Vec<(Ipv4Addr, T)> {
+        let with_own = self.tasks.values().filter_map(|task| Some((task, of(task.spec()?)?)));
+        let addresses = with_own.flat_map(|(task, value)| {
             let containers = task.containers.values().filter(|container| container.phase == Phase::Running);
             let own = containers.flat_map(|container| container.addresses.iter().map(|(_, own)| *own));
-            own.map(|own| (own, servers.clone())).collect::<Vec<_>>()
+            own.map(move |own| (own, value.clone()))
         });
         addresses.collect()
     }

@@ -24,10 +24,10 @@ fn change(sequence: u64, whole: bool, services: &[u64]) -> RouteChange {
     let route = |id: &u64| ServiceRoute {
         service: ServiceId(*id),
         name: format!("s{id}"),
-        aliases: Vec::new(),
         addresses: Vec::new(),
         ports: Vec::new(),
         endpoints: Vec::new(),
+        ..ServiceRoute::default()
     };
     RouteChange {
         version: RouteVersion { term: 1, session: 1, sequence },

@@ -1,13 +1,14 @@
 //! How a service is reached, and what stands in the way, in sentences.
 
-use std::collections::BTreeMap;
+use std::{cmp::min_by_key, collections::BTreeMap};
 
 use model::{
     compat,
     node::{FULL_DISK, Node, NodeState, unfit_certificate},
     request::Waiting,
     route::{IngressPort, PortTls},
-    service::Service,
+    service::{Service, ServiceSpec},
+    stack::NAMESPACE,
 };
 use store::Store;
 
@@ -54,10 +55,21 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
                 other.name != service.spec.name
                     && other.template.container.networks.iter().any(|own| own == network)
             });
+            let stack = service.spec.labels.get(NAMESPACE);
             lines.extend(others.map(|other| {
+                // As the nodes choose: a service's own name, else the older one's alias.
+                let rank = |spec: &ServiceSpec| {
+                    let known = store.service_by_name(&spec.name).map(|it| (it.created, it.id));
+                    (!spec.name.eq_ignore_ascii_case(name), known)
+                };
+                let found = &min_by_key(&*service.spec, other, |spec| rank(spec)).name;
+                let who = match other.labels.get(NAMESPACE) == stack {
+                    true => "it means",
+                    false => "a stack finds its own by it, and all others",
+                };
+                let other = &other.name;
                 format!(
-                    "traffic: service {} is called \"{name}\" in network {network} too; only one of them is found by it",
-                    other.name
+                    "traffic: service {other} is called \"{name}\" in network {network} too; {who} {found}"
                 )
             }));
         }

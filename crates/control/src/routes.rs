@@ -12,6 +12,7 @@ use model::{
     node::{Node, NodeClass, NodeState},
     route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
     service::Service,
+    stack::NAMESPACE,
     task::{DesiredState, Health, Task, TaskState},
     template::TaskFacts,
 };
@@ -60,6 +61,8 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         service: service.id,
         name: service.spec.name.clone(),
         aliases: aliases_of(store, service),
+        stack: service.spec.labels.get(NAMESPACE).cloned().unwrap_or_default(),
+        created: service.created,
         addresses,
         ports: service.spec.ports.iter().map(|port| with_version(store, port)).collect(),
         endpoints,

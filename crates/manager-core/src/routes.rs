@@ -34,6 +34,8 @@ const COOKIES_SINCE: u32 = 7;
 const ROUTE: usize = 256;
 /// What an endpoint takes at most, with two networks and without its host name.
 const ENDPOINT: usize = 128;
+/// What an alias takes at most, without its text.
+const ALIAS: usize = 24;
 /// What a published port takes at most, without its texts.
 const PORT: usize = 256;
 
@@ -467,7 +469,8 @@ fn size(route: &ServiceRoute) -> usize {
         http.hosts.iter().map(|host| host.len() + 3).sum::<usize>() + http.path.len() + tls
     });
     let endpoints: usize = route.endpoints.iter().map(|it| ENDPOINT + it.hostname.len()).sum();
-    ROUTE + endpoints + route.ports.len() * PORT + texts.sum::<usize>()
+    let names = route.stack.len() + route.aliases.iter().map(|(_, alias)| ALIAS + alias.len()).sum::<usize>();
+    ROUTE + names + endpoints + route.ports.len() * PORT + texts.sum::<usize>()
 }
 
 #[cfg(test)]
@@ -489,10 +492,10 @@ mod tests {
         let route = endpoints.map(|all| ServiceRoute {
             service: ServiceId(service),
             name: String::new(),
-            aliases: Vec::new(),
             addresses: Vec::new(),
             ports: Vec::new(),
             endpoints: all.into_iter().map(endpoint).collect(),
+            ..ServiceRoute::default()
         });
         let may_differ = sent.set_route(ServiceId(service), route.map(Arc::new).as_ref());
         let mut counted = BTreeMap::new();

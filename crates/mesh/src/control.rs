@@ -50,6 +50,9 @@ pub struct MeshConfig {
     /// Addresses of containers of this node that bring name servers of their own, with those.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resolvers: Vec<(Ipv4Addr, Vec<IpAddr>)>,
+    /// Addresses of containers of this node that belong to a stack, with its name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<(Ipv4Addr, String)>,
 }
 
 /// Agent to mesh.

@@ -48,7 +48,8 @@ pub enum Reply {
 }
 
 /// Answers a question that came to a network's gateway. A container in several networks asks one gateway for the names of all of them;
-/// of one that several have, that of the asked network goes first.
+/// of one that several services have, that of its own stack goes first, then that of the asked
+/// network.
 pub fn resolve(
     table: &Table,
     network: &Network,
@@ -64,14 +65,17 @@ pub fn resolve(
     let networks = std::iter::once(network).chain(others);
     let is_inside = networks.clone().all(|network| network.route.internal);
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-    let find = |name: &str| networks.clone().find_map(|network| network.names.get(name));
+    let stack = table.stack_of(asker);
+    let own = networks.clone().filter_map(|network| network.by_stack.get(stack?));
+    let known = own.chain(networks.clone().map(|network| &network.names));
+    let find = |name: &str| known.clone().find_map(|names| names.services.get(name));
     let found = match name.strip_prefix("tasks.").and_then(find) {
         Some(service) => Some((rotated(&service.tasks, random), TASKS_TTL)),
         // A name or an alias may begin with `tasks.` itself.
         None => find(&name).map(|service| (service.address.into_iter().collect(), SERVICE_TTL)),
     };
     let found = found.or_else(|| {
-        let (_, addresses) = networks.clone().find_map(|network| network.hosts.get(&name))?;
+        let (_, addresses) = known.clone().find_map(|names| names.hosts.get(&name))?;
         Some((rotated(addresses, random), TASKS_TTL))
     });
     match found {
@@ -112,7 +116,7 @@ mod tests {
     use model::{id::NetworkId, route::NetworkRoute};
 
     use super::*;
-    use crate::table::Name;
+    use crate::table::{Name, Names};
 
     fn check(name: &str, kind: Kind, asker: [u8; 4], random: u64) -> Reply {
         resolve(&Table::default(), &network(false), Ipv4Addr::from(asker), name, kind, random)
@@ -130,8 +134,8 @@ mod tests {
             address: Some(Ipv4Addr::new(10, 20, 255, 1)),
             tasks: (2..5).map(|last| Ipv4Addr::new(10, 20, 3, last)).collect(),
         };
-        let names = BTreeMap::from([("ispyb".to_owned(), ispyb)]);
-        Network { route, names, hosts: BTreeMap::new() }
+        let names = Names { services: [("ispyb".to_owned(), ispyb)].into(), ..Names::default() };
+        Network { route, names, by_stack: BTreeMap::new() }
     }
 
     const HERE: [u8; 4] = [10, 20, 3, 9];
@@ -158,7 +162,10 @@ mod tests {
     #[test]
     fn a_name_that_begins_like_a_list_of_tasks_is_found() {
         let (mut network, address) = (network(false), Ipv4Addr::new(10, 20, 255, 2));
-        network.names.insert("tasks.site.example".into(), Name { address: Some(address), tasks: Vec::new() });
+        network
+            .names
+            .services
+            .insert("tasks.site.example".into(), Name { address: Some(address), tasks: Vec::new() });
         let reply = resolve(&Table::default(), &network, HERE.into(), "tasks.site.example", Kind::A, 0);
         assert_eq!(reply, Reply::Addresses { addresses: vec![address], ttl: SERVICE_TTL });
     }

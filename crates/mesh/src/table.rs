@@ -71,6 +71,8 @@ pub struct Table {
     members: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
     /// Who is asked for names outside the cluster, by the address of a container that has its own.
     resolvers: BTreeMap<Ipv4Addr, Vec<IpAddr>>,
+    /// The stack of a container that has one, by each of its addresses.
+    stacks: BTreeMap<Ipv4Addr, String>,
     virtuals: BTreeMap<Ipv4Addr, (NetworkId, Arc<Service>)>,
     containers: BTreeMap<Ipv4Addr, (NetworkId, Arc<Service>)>,
 }
@@ -158,8 +160,17 @@ pub struct HttpRoute {
 pub struct Network {
     /// Which, and this node's part of it.
     pub route: NetworkRoute,
-    /// What each name means.
-    pub names: BTreeMap<String, Name>,
+    /// The names of all its services.
+    pub names: Names,
+    /// Those of each stack's services alone: two stacks in one network may both have a `db`.
+    pub by_stack: BTreeMap<String, Names>,
+}
+
+/// The names of some services in one network.
+#[derive(Debug, Default)]
+pub struct Names {
+    /// What each name or alias means.
+    pub services: BTreeMap<String, Name>,
     /// The addresses of the replicas with each host name, all of the same service.
     pub hosts: BTreeMap<String, (ServiceId, Vec<Ipv4Addr>)>,
 }
@@ -209,6 +220,7 @@ impl Table {
                 .flat_map(|all| all.iter().map(|one| (*one, all.clone())))
                 .collect(),
             resolvers: config.resolvers.iter().cloned().collect(),
+            stacks: config.stacks.iter().cloned().collect(),
             challenges: config
                 .table
                 .challenges
@@ -218,7 +230,10 @@ impl Table {
             ..Self::default()
         };
         let mut problems = Vec::new();
-        for route in &config.table.services {
+        // A new service takes no alias or host name from one that runs.
+        let mut routes = Vec::from_iter(&config.table.services);
+        routes.sort_by_key(|route| route.created);
+        for route in routes {
             let tasks = route.endpoints.iter().map(|endpoint| endpoint.task);
             for task in tasks.filter(|task| table.locals.get(task).is_some_and(|local| local.unready)) {
                 table.withdrawn.insert(task);
@@ -253,6 +268,11 @@ impl Table {
     /// The name servers that a container brings along, for names outside the cluster.
     pub fn resolvers_of(&self, container: Ipv4Addr) -> Option<&[IpAddr]> {
         self.resolvers.get(&container).map(Vec::as_slice)
+    }
+
+    /// The stack of this node's container with that address.
+    pub fn stack_of(&self, container: Ipv4Addr) -> Option<&str> {
+        self.stacks.get(&container).map(String::as_str)
     }
 
     /// The container of one of this node's tasks, if it takes traffic.
@@ -554,19 +574,29 @@ impl HttpRoutes {
 
 impl Network {
     fn new(route: &NetworkRoute) -> Self {
-        Self { route: route.clone(), names: BTreeMap::new(), hosts: BTreeMap::new() }
+        Self { route: route.clone(), names: Names::default(), by_stack: BTreeMap::new() }
     }
 
     fn add(&mut self, route: &ServiceRoute) {
+        let network = self.route.network;
+        if self.names.add(network, route) && !route.stack.is_empty() {
+            self.by_stack.entry(route.stack.clone()).or_default().add(network, route);
+        }
+    }
+}
+
+impl Names {
+    /// Adds what a service is called in a network; whether it is in it.
+    fn add(&mut self, network: NetworkId, route: &ServiceRoute) -> bool {
         let here = |addresses: &[NetworkAddress]| {
-            addresses.iter().find(|own| own.network == self.route.network).map(|own| own.address)
+            addresses.iter().find(|own| own.network == network).map(|own| own.address)
         };
         let name = Name {
             address: here(&route.addresses),
             tasks: route.endpoints.iter().filter_map(|endpoint| here(&endpoint.addresses)).collect(),
         };
         if name == Name::default() {
-            return;
+            return false;
         }
         for endpoint in route.endpoints.iter().filter(|endpoint| !endpoint.hostname.is_empty()) {
             let Some(address) = here(&endpoint.addresses) else { continue };
@@ -575,10 +605,11 @@ impl Network {
             addresses.extend((*first == route.service).then_some(address));
         }
         // A service's own name goes before what others call themselves.
-        for (_, alias) in route.aliases.iter().filter(|(network, _)| *network == self.route.network) {
-            self.names.entry(alias.to_ascii_lowercase()).or_insert_with(|| name.clone());
+        for (_, alias) in route.aliases.iter().filter(|(own, _)| *own == network) {
+            self.services.entry(alias.to_ascii_lowercase()).or_insert_with(|| name.clone());
         }
-        self.names.insert(route.name.to_ascii_lowercase(), name);
+        self.services.insert(route.name.to_ascii_lowercase(), name);
+        true
     }
 }
 

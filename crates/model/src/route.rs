@@ -13,6 +13,7 @@ use crate::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
     policy::places::is_under,
     sealed::Clear,
+    time::ClusterTime,
 };
 
 /// Orders the tables that one node is given; of two tables the greater is the newer one. Compared in the order of the fields.
@@ -54,7 +55,7 @@ pub struct RouteTable {
 }
 
 /// One service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceRoute {
     /// Which.
     pub service: ServiceId,
@@ -63,6 +64,12 @@ pub struct ServiceRoute {
     /// Its other names, each in one network.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<(NetworkId, String)>,
+    /// Its stack, whose containers find it by a name that other services have too; empty for none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub stack: String,
+    /// When it was made: all others find the oldest service that has such a name.
+    #[serde(default)]
+    pub created: ClusterTime,
     /// Its address in each of its networks, the same for its whole life.
     #[serde(default)]
     pub addresses: Vec<NetworkAddress>,

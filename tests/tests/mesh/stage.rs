@@ -205,10 +205,10 @@ pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
     let service = ServiceRoute {
         service: ServiceId(1),
         name: "ispyb".into(),
-        aliases: Vec::new(),
         addresses: Vec::new(),
         ports: vec![port],
         endpoints: tasks.iter().map(endpoint).collect(),
+        ..ServiceRoute::default()
     };
     let table = RouteTable { ingress: true, services: vec![service], ..RouteTable::default() };
     let locals = tasks.iter().map(|task| LocalTask {

@@ -64,7 +64,15 @@ fn containers_reach_services_of_their_network_by_name_on_whatever_node() {
     site.cluster.ask("the node's problem", PATIENCE, is_told).expect("it is told");
     site.ok(&["service", "update", "far", "--detach", "--network-add", "name=shop,alias=NEAR"]);
     let why = site.ok(&["why", "near"]);
-    assert!(why.contains("service far is called \"near\" in network shop too"), "{why}");
+    assert!(why.contains("service far is called \"near\" in network shop too; it means near"), "{why}");
+
+    // A stack finds its own service by a name that an older one has too.
+    let own = ["--network", "name=shop,alias=mariadb", "--label", "com.docker.stack.namespace=dev"];
+    site.create("dev_db", 1, &own);
+    site.create("dev_app", 1, &["--network", "shop", "--container-label", "com.docker.stack.namespace=dev"]);
+    let own = told(&site, "dev_app", &["resolve", "dev_db"]);
+    assert_eq!(told(&site, "dev_app", &["resolve", "mariadb"]), own);
+    assert_eq!(told(&site, "near", &["resolve", "mariadb"]), addresses[0]);
     let refused = site.cluster.ctl().say(&["network", "rm", "shop"]);
     assert_eq!(refused.code, 5, "{}", refused.all());
 }

@@ -93,7 +93,6 @@ fn config(published: u16, target: u16) -> MeshConfig {
     let service = ServiceRoute {
         service: ServiceId(1),
         name: "ispyb".to_owned(),
-        aliases: Vec::new(),
         addresses: Vec::new(),
         ports: vec![IngressPort { published, target, http, proxy_protocol: false }],
         endpoints: vec![Endpoint {
@@ -103,6 +102,7 @@ fn config(published: u16, target: u16) -> MeshConfig {
             targets: Vec::new(),
             hostname: String::new(),
         }],
+        ..ServiceRoute::default()
     };
     MeshConfig {
         table: RouteTable { ingress: true, services: vec![service], ..RouteTable::default() },

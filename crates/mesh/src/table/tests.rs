@@ -45,10 +45,10 @@ fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
     ServiceRoute {
         service: ServiceId(id),
         name: format!("s{id}"),
-        aliases: Vec::new(),
         addresses: vec![NetworkAddress { network: NETWORK, address: Ipv4Addr::new(10, 20, 255, id as u8) }],
         ports,
         endpoints: vec![endpoint(1), endpoint(2)],
+        ..ServiceRoute::default()
     }
 }
 
@@ -208,7 +208,8 @@ fn what_an_authority_looks_for_is_answered_at_port_80_whoever_has_that_or_nobody
 #[test]
 fn names_of_tasks_follow_this_nodes_containers_when_the_table_is_old() {
     let mut config = config(vec![service(1, Vec::new())]);
-    let named = |config: &MeshConfig| Table::compile(config, &seal).0.networks[0].names["s1"].tasks.clone();
+    let named =
+        |config: &MeshConfig| Table::compile(config, &seal).0.networks[0].names.services["s1"].tasks.clone();
     let (moved, remote) = (Ipv4Addr::new(10, 20, 1, 8), Ipv4Addr::new(10, 20, 2, 2));
     config.locals[0].address = Ipv4Addr::new(10, 21, 1, 8);
     assert_eq!(named(&config), [moved, remote]);
@@ -245,5 +246,24 @@ fn a_host_name_leads_to_replicas_of_one_service_and_hides_none() {
         let reply = resolve(&table, &table.networks[0], Ipv4Addr::new(10, 20, 1, 8), name, Kind::A, 0);
         let Reply::Addresses { addresses, .. } = reply else { panic!("{name}: {reply:?}") };
         assert_eq!(addresses, [Ipv4Addr::from(address)], "{name}");
+    }
+}
+
+#[test]
+fn of_services_with_one_alias_a_stack_finds_its_own_and_all_others_the_oldest() {
+    let of = |id, stack: &str, created| ServiceRoute {
+        aliases: vec![(NETWORK, "db".into())],
+        stack: stack.into(),
+        created: model::time::ClusterTime(created),
+        ..service(id, Vec::new())
+    };
+    let asker = Ipv4Addr::new(10, 20, 1, 8);
+    for (stack, found) in [("dev", 1), ("prod", 2), ("other", 2)] {
+        let mut config = config(vec![of(1, "dev", 9), of(2, "prod", 5), of(3, "", 7)]);
+        config.stacks = vec![(asker, stack.into())];
+        let (table, _) = Table::compile(&config, &seal);
+        let reply = resolve(&table, &table.networks[0], asker, "db", Kind::A, 0);
+        let Reply::Addresses { addresses, .. } = reply else { panic!("{stack}: {reply:?}") };
+        assert_eq!(addresses, [Ipv4Addr::new(10, 20, 255, found)], "{stack}");
     }
 }

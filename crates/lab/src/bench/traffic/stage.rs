@@ -467,7 +467,6 @@ fn config(lab: &Lab) -> MeshConfig {
     let service = |id: u64, tasks: &[u64], ports| ServiceRoute {
         service: ServiceId(id),
         name: format!("bench{id}"),
-        aliases: Vec::new(),
         addresses: Vec::new(),
         ports,
         endpoints: tasks
@@ -480,6 +479,7 @@ fn config(lab: &Lab) -> MeshConfig {
                 hostname: String::new(),
             })
             .collect(),
+        ..ServiceRoute::default()
     };
     let tls = PortTls { certificate: certificate(lab), key: certificate(lab), ..PortTls::default() };
     let requests = vec![
