@@ -25,8 +25,17 @@ pub(super) fn declared(name: &str, mut section: Section<'_>, known: &Known) -> S
     let driver = section.text("driver").unwrap_or_else(|| "local".into());
     let options: BTreeMap<String, String> = section.labels("driver_opts").into_iter().collect();
     section.ignore(&[("labels", "volumes get the cluster's labels")]);
+    let (source, is_read_only) = MountSource::of_driver(name, driver, options);
+    if let MountSource::Bind(path) = &source {
+        let text = format!(
+            "it is directory {path} of whichever node has the replica, which does not stay there; unless all \
+             nodes share it, constrain its services to one, or use orchctl volume create --directory and \
+             external: true"
+        );
+        section.notes.remark(&section.at("driver_opts"), Verdict::Mapped(text));
+    }
     section.finish();
-    MountSource::of_driver(name, driver, options)
+    (source, is_read_only)
 }
 
 /// What a service mounts, by one entry of `volumes`.

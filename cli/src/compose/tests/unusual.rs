@@ -111,3 +111,11 @@ fn a_volume_without_a_name_is_never_another_one() {
     assert!(said.contains("lab_a-b-c"), "{said}");
     with("image: a:1, volumes: ['/data']", "  b: { image: a:1, volumes: ['/data'] }").unwrap();
 }
+
+#[test]
+fn a_volume_that_is_a_directory_of_any_node_is_told() {
+    let volumes = "volumes: { d: { driver_opts: { type: none, o: bind, device: /srv/d } } }";
+    let stack = with("image: a:1, volumes: ['d:/d']", volumes).unwrap();
+    let told = verdict(&stack, "volumes.d.driver_opts");
+    assert!(matches!(told, Verdict::Mapped(text) if text.contains("/srv/d of whichever node")), "{told:?}");
+}
