@@ -168,6 +168,7 @@ async fn stay(
             let has_failed = service.rollout.as_ref().is_some_and(Rollout::has_gone_past_failures);
             let is_whole = view.wanted.is_none_or(|all| moved(&view).1 >= all as usize);
             if flags.detach || (is_whole && !has_failed && !wait::converge::is_between_crashes(&view)) {
+                wait::converge::unpinned(&view).into_iter().for_each(output::warn);
                 return Ok(finished(session, flags, service, "already"));
             }
             // A deployment that is repeated has arrived no more than the first.

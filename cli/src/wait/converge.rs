@@ -17,7 +17,8 @@ use model::{
     registry::{ImageName, tells_registry},
     request::ServiceView,
     service::{
-        Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
+        ImagePin, Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot,
+        TemplateVersion,
     },
     task::{DesiredState, Health, Task, TaskState},
 };
@@ -332,11 +333,26 @@ fn verdict(
     Verdict::Converged
 }
 
-/// A warning if a replica of the newest release has begun before anybody could say what its tag
-/// means. A digest that is recorded later replaces no replica.
+/// A warning if a replica of the newest release may run another image than is meant: it has begun
+/// before anybody could say what its tag means, or its node went by the tag for want of the id. A
+/// digest that is recorded later replaces no replica.
 pub fn unpinned(view: &ServiceView) -> Option<String> {
     let service = &view.service;
     let (name, ContainerSpec { image, pull, .. }) = (&service.spec.name, &service.spec.template.container);
+    if let Some(ImagePin::LocalId(id)) = service.pins.get(&service.template) {
+        let differs = |task: &&Task| {
+            let runs = &*task.observed.image;
+            task.template == service.template && task.is_active() && !runs.is_empty() && runs != id
+        };
+        let task = view.tasks.iter().find(differs)?;
+        let node = &view.nodes.iter().find(|node| Some(node.id) == task.node)?.name;
+        return Some(format!(
+            "{name}: release {} is of image {id}, and node {node} runs {} as {image}. Unless its engine only has \
+             another image store, give it the right image (orchctl image push), then: orchctl service update \
+             --force {name}",
+            service.template.0, task.observed.image
+        ));
+    }
     let is_tag = tells_registry(image) && ImageName::parse(image).is_some_and(|name| !name.is_digest());
     let is_open = is_tag && *pull != PullPolicy::Never && !service.pins.contains_key(&service.template);
     let has_begun = |task: &Task| task.template == service.template && !task.observed.image.is_empty();

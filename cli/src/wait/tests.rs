@@ -447,13 +447,15 @@ fn short_work_that_is_repeated_after_its_delay_has_arrived_once_it_has_ended_wel
 }
 
 #[test]
-fn replica_that_began_before_its_tag_was_resolved_is_warned_of() {
+fn replica_that_may_run_another_image_than_its_release_is_warned_of() {
     let warns = |image: &str, runs: &str, pin: Option<ImagePin>| {
         let (mut service, mut task) = (service(1), running(1, 1));
         Arc::make_mut(&mut service.spec).template.container.image = image.into();
         service.pins.extend(pin.map(|pin| (service.template, pin)));
         task.observed.image = runs.into();
-        unpinned(&ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None }).is_some()
+        let node = serde_json::json!({ "id": task.node, "name": "n1", "state": "ready", "frozen": false });
+        let nodes = vec![serde_json::from_value(node).unwrap()];
+        unpinned(&ServiceView { service, tasks: vec![task], nodes, wanted: None }).is_some()
     };
     let exact = format!("reg.example/web@sha256:{}", "a".repeat(64));
     assert!(warns("reg.example/web:prod", "sha256:1", None));
@@ -461,6 +463,9 @@ fn replica_that_began_before_its_tag_was_resolved_is_warned_of() {
     assert!(!warns("reg.example/web:prod", "", None), "it has not begun");
     assert!(!warns("web:prod", "sha256:1", None), "the nodes' own");
     assert!(!warns(&exact, "sha256:1", None));
+    let local = || Some(ImagePin::LocalId("sha256:1".into()));
+    assert!(warns("web:prod", "sha256:2", local()), "its node went by the tag");
+    assert!(!warns("web:prod", "sha256:1", local()) && !warns("web:prod", "", local()));
 }
 
 #[test]
