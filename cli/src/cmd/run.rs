@@ -5,10 +5,11 @@
 
 use model::{
     access::{Scope, UserRole, Whoami},
+    container::{Mount, MountSource},
     id::ServiceId,
     job::{JobState, JobStatus},
     obstacle::Obstacle,
-    request::{ErrorCode, ItemView, Request, ServiceView},
+    request::{ErrorCode, ItemView, Request, ServiceView, TaskNode},
     service::{ImagePin, Mode, Service, ServiceSpec},
     task::{Task, TaskState},
 };
@@ -28,12 +29,16 @@ use crate::{
 /// It did not run, or nobody knows how it ended.
 pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     let client = session.client()?;
-    let like = match &run.like {
-        Some(service) => Some(as_it_runs(&wait::view(&client, service.clone()).await?.0.service)),
+    let view = match &run.like {
+        Some(service) => Some(wait::view(&client, service.clone()).await?.0),
         None => None,
     };
+    let like = view.as_ref().map(|view| as_it_runs(&view.service));
     let tail = tail();
     let mut spec = spec::job::run(&run, like.as_ref(), &tail)?;
+    if let Some(view) = &view {
+        keep_beside(view, &mut spec);
+    }
     if let Some(like) = &like {
         // Only the service itself may go on with a value that it was rolled back to.
         for (kind, mount) in like.template.container.files() {
@@ -88,6 +93,28 @@ fn as_it_runs(service: &Service) -> ServiceSpec {
         *image = format!("{image}@{digest}");
     }
     spec
+}
+
+/// Keeps a job that mounts a directory of a service on the node that has all its replicas, unless
+/// the user says where: another node may have a directory of that name with other files.
+fn keep_beside(view: &ServiceView, job: &mut ServiceSpec) {
+    let (like, own) = (&view.service.spec.template, &mut job.template);
+    let is_its = |mount: &Mount| like.container.mounts.iter().any(|it| it.source == mount.source);
+    let path = own.container.mounts.iter().find_map(|mount| match &mount.source {
+        MountSource::Bind(path) if is_its(mount) => Some(path),
+        _ => None,
+    });
+    let runs = |task: &&Task| task.is_active() && task.observed.state == TaskState::Running;
+    let has_replica = |node: &&TaskNode| view.tasks.iter().filter(runs).any(|it| it.node == Some(node.id));
+    let nodes: Vec<&TaskNode> = view.nodes.iter().filter(has_replica).collect();
+    let (Some(path), [node]) = (path, &nodes[..]) else { return };
+    if own.placement.constraints == like.placement.constraints {
+        let (name, service) = (&node.name, &view.service.spec.name);
+        output::note(format!(
+            "it runs on node {name}, whose {path} {service} has; --constraint chooses another"
+        ));
+        own.placement.constraints.extend(format!("node.id=={}", node.id).parse());
+    }
 }
 
 /// Five letters that tell the runs of one image apart.

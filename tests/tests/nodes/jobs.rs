@@ -173,6 +173,13 @@ fn run_prints_what_it_writes_and_ends_as_it_does() {
     // As the service, but without what only a service has.
     let like = site.say(&["run", "--like", "web", "work", "0", "0", "as", "web"]);
     assert_eq!((like.code, like.out.as_str()), (0, "as web"), "{}", like.all());
+    let data = site.host().disk().join("data");
+    std::fs::create_dir_all(&data).expect("a directory");
+    let mount = format!("type=bind,src={},dst=/data", data.display());
+    assert_eq!(site.say(&["service", "update", "web", "--mount-add", &mount]).code, 0);
+    let beside = site.say(&["run", "--name", "beside", "--like", "web", "work", "0", "0", "there"]);
+    assert!(beside.code == 0 && beside.err.contains("it runs on node"), "{}", beside.all());
+    assert!(site.say(&["job", "inspect", "beside", "--json"]).out.contains("node.id=="));
 
     // Whoever goes away leaves it running.
     let mut left = site
