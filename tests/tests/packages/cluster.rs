@@ -67,9 +67,11 @@ fn purging_the_agent_takes_its_containers_networks_and_processes() {
         assert_eq!((running.len(), traces(&system).lines().count() >= 4), (1, true), "{}", traces(&system));
 
         system.install(&["orch-agent"], VERSIONS[1]);
+        system.sh("dpkg --remove orch-agent");
+        let said = system.sh("! dpkg --purge orch-agent 2>&1 && ls /var/lib/orch-agent/identity.json");
+        assert!(said.contains("orch-agent still runs"), "{said}");
         // As systemd does.
         agent.terminate(PATIENCE).expect("stopped");
-        system.sh("dpkg --remove orch-agent");
         assert_eq!(containers(host), running, "containers go on without the package");
 
         if !engine_stays {
@@ -85,4 +87,6 @@ fn purging_the_agent_takes_its_containers_networks_and_processes() {
             assert!(said.contains("docker ps"), "it says what may be left: {said}");
         }
     }
+    let said = system.sh("! dpkg --purge orch-manager 2>&1 && ls /var/lib/orch-manager/raft");
+    assert!(said.contains("orch-manager still runs"), "{said}");
 }
