@@ -5,7 +5,7 @@ use model::{
     cluster::ObjectKind,
     id::Generation,
     item::ItemKind,
-    request::{ApiError, ErrorCode, Request as Question, Response, TaskFilter},
+    request::{ApiError, ErrorCode, NodeView, Request as Question, Response, TaskFilter},
 };
 use serde_json::{Value, json};
 
@@ -206,10 +206,13 @@ impl Kind {
             // `apply` asks for each of hundreds, so the others are not turned into JSON each time.
             Response::Services(rows) => rows.retain(|row| row.service.spec.name == name),
             Response::Tasks(rows) => rows.retain(|row| row.task.id.to_string() == name),
-            // Of a machine that has joined anew, the newer node counts.
+            // Of a machine that has joined anew, the newer node counts; the other has only its id.
             Response::Nodes(views) => {
-                let named = views.drain(..).filter(|view| view.node.facts.hostname == name);
-                *views = named.max_by_key(|view| (view.node.joined, view.node.id)).into_iter().collect();
+                let has_id = |view: &NodeView| view.node.id.to_string() == name;
+                let named = views.drain(..).filter(|view| has_id(view) || view.node.facts.hostname == name);
+                let found = named.max_by_key(|view| (has_id(view), view.node.joined, view.node.id));
+                views.extend(found);
+                return Ok(self.items(answer)?.pop());
             }
             _ => {}
         }

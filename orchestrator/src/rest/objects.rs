@@ -219,6 +219,10 @@ pub async fn put(
     if let Some(Question::UpdateItem { except, .. }) = changes.first_mut() {
         *except = options.except.split_terminator(',').map(str::to_owned).collect();
     }
+    // Another node may have the same name.
+    if let (Some(Question::UpdateNode { node, .. }), Some(item)) = (changes.first_mut(), &before) {
+        kind.object(item)["id"].as_str().into_iter().for_each(|id| id.clone_into(node));
+    }
     if options.dry_run {
         let states = (present.map(|present| kind.shown(&present)), Some(kind.shown(&wanted)));
         return foretell(&caller, changes.into_iter().next(), states).await;

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -12,8 +12,10 @@ use reqwest::{Client, ClientBuilder, Method, StatusCode};
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use serde_json::{Value, json};
+use tests::binaries::Binaries;
 use tests::cluster::ctl::Ctl;
 use tests::cluster::{Cluster, Plan};
+use tests::command::run;
 use tests::image::MIMIC_1;
 use tokio::runtime::Runtime;
 
@@ -756,4 +758,22 @@ fn a_request_that_is_refused_before_its_body_leaves_the_connection_open() {
         stream.read_exact(&mut vec![0; length.expect("a length")]).expect("the refusal");
         stream.get_mut().write_all(b"{}").expect("the connection is open");
     }
+}
+
+#[test]
+fn of_two_nodes_with_one_name_the_newer_is_changed_and_the_other_by_its_id() {
+    let site = Site::start();
+    let ids = ["old", "new"].map(|dir| {
+        let token = site.cluster.ctl().ok(&["token", "create", "--quiet"]).expect("a token");
+        let mut join = Command::new(&Binaries::get().expect("the programs").agent);
+        join.args(["join", "--manager", &site.cluster.address(0), "--token", &token, "--hostname", "n"]);
+        run(join.arg("--dir").arg(site.cluster.dir().join(dir))).expect("it joins");
+        site.get("/nodes/n")["node"]["id"].as_str().expect("an id").to_owned()
+    });
+    for (name, age) in [("n", "new"), (&ids[0], "old")] {
+        let (status, _, said) = site.put(&format!("/nodes/{name}"), &json!({ "labels": { "age": age } }));
+        assert_eq!(status, 200, "{said}");
+    }
+    let ages = ids.map(|id| site.get(&format!("/nodes/{id}"))["node"]["spec"]["labels"]["age"].take());
+    assert_eq!(ages, ["old", "new"]);
 }

@@ -84,6 +84,8 @@ class Manager:
         """Declares these fields, and leaves the others as they are, whoever changes them meanwhile."""
         for _ in range(ATTEMPTS):
             present = self.ask("GET", "/v1/%s/%s?spec=true" % (kind, quote(name, safe="")))
+            # It may have been asked for by its id.
+            present["name"] = name
             try:
                 return self.declare(kind, name, {**present, **fields}, expected=self.etag)
             except Changed:

@@ -16,7 +16,7 @@ description:
 extends_documentation_fragment: [orch.cluster.manager]
 options:
   name:
-    description: The node's name.
+    description: The node's name or id. Of two nodes with one name the newer is changed; to remove one, give its id.
     type: str
     required: true
   labels:
@@ -55,8 +55,9 @@ ENDED = ("completed", "failed", "rejected", "stopped", "lost")
 def wait_until_empty(module, manager):
     """Whoever drains a node stops it next."""
     deadline = time.monotonic() + module.params["wait"]
+    node = manager.ask("GET", "/v1/nodes/" + quote(module.params["name"], safe=""))["node"]["id"]
     while True:
-        tasks = manager.ask("GET", "/v1/tasks?node=" + quote(module.params["name"], safe=""))["items"]
+        tasks = manager.ask("GET", "/v1/tasks?node=" + node)["items"]
         # Hooks that are complete, and replicas that were given up, stay on record.
         tasks = [row for row in tasks if row["task"]["observed"]["state"] not in ENDED]
         if not tasks:
