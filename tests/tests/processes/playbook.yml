@@ -31,6 +31,19 @@
       loop: ["{{ image }}", "{{ failing }}", "{{ failing }}", "{{ image }}"]
       register: released
       failed_when: (released.failed | default(false)) != (item == failing)
+    - name: a service that has gone back from the value of a config
+      when: on_failure is defined
+      block:
+        - orch.cluster.orch_service: &reader
+            name: reader
+            declaration:
+              mode: { replicated: 0 }
+              template: { container: { image: "{{ image }}", configs: [{ name: ispyb }] } }
+        - orch.cluster.orch_object: { kind: configs, name: ispyb, declaration: { value: "workers = 5" } }
+        - ansible.builtin.command: "{{ orchctl }} service rollback reader"
+        - orch.cluster.orch_service: *reader
+          register: again
+          failed_when: again is not changed
     - name: a job that fails
       when: on_failure is defined
       orch.cluster.orch_service:

@@ -5,7 +5,7 @@ import os
 import re
 import time
 from urllib.error import HTTPError
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from ansible.module_utils.basic import AnsibleModule, env_fallback
 from ansible.module_utils.urls import open_url
@@ -92,15 +92,18 @@ class Manager:
                 time.sleep(0.5)
         self.module.fail_json(msg="%s is changed by somebody else again and again" % name)
 
-    def declare(self, kind, name, declaration, present=True, expected=None):
-        """Makes a declaration true, or removes what it declared. Says what that changed, as modules return it."""
+    def declare(self, kind, name, declaration, present=True, expected=None, query=None):
+        """Makes a declaration true, or removes what it declared. Says what that changed, as modules return it.
+        `query`: parameters of the PUT."""
         path = "/v1/%s/%s" % (kind, quote(name, safe=""))
         if not present:
             if self.ask("GET", path, missing_ok=True) is None:
                 return {"changed": False}
             foreseen = self.ask("DELETE", path + "?dry-run=true")
         else:
-            foreseen = self.ask("PUT", path + "?dry-run=true", declaration, expected=expected)
+            dry_run = urlencode({**(query or {}), "dry-run": "true"})
+            foreseen = self.ask("PUT", path + "?" + dry_run, declaration, expected=expected)
+            path += "?" + urlencode(query) if query else ""
         changed = foreseen["change"] != "unchanged"
         if changed and not self.module.check_mode:
             self.ask("PUT" if present else "DELETE", path, declaration if present else None, expected=expected)

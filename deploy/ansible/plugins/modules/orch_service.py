@@ -12,6 +12,7 @@ module: orch_service
 short_description: Declare or remove a service of an Orch cluster
 description:
   - Supports check and diff mode. The managers say beforehand which replicas a change would replace.
+  - It gets the newest versions of its secrets and configs, unless the declaration names others.
 extends_documentation_fragment: [orch.cluster.manager]
 options:
   name:
@@ -54,6 +55,18 @@ replaced:
   type: list
   returned: success
 """
+
+
+def newest(declaration):
+    """Asks for the present values of its secrets and configs. Otherwise a service that has gone back from
+    one would count as unchanged, and run on with the old value."""
+    try:
+        container = declaration["template"]["container"]
+        names = [kind + "/" + it["name"] for kind in ("secret", "config") for it in container.get(kind + "s") or []]
+    except (AttributeError, KeyError, TypeError):
+        # The managers say what is wrong with it.
+        return None
+    return {"newest": ",".join(names)} if names else None
 
 
 def serves(task):
@@ -122,7 +135,8 @@ def main():
     manager, name = Manager(module), module.params["name"]
     is_present = module.params["state"] == "present"
     before = manager.ask("GET", "/v1/services/" + quote(name, safe=""), missing_ok=True)
-    result = manager.declare("services", name, module.params["declaration"], is_present)
+    declaration = module.params["declaration"]
+    result = manager.declare("services", name, declaration, is_present, query=newest(declaration))
     if module.params["wait"] and not module.check_mode:
         if is_present:
             wait_until_healthy(module, manager, name, before and before["service"]["rollout"] or {})
