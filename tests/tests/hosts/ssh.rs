@@ -217,14 +217,24 @@ fn by_ansible(site: &Site, programs: &Path) {
         "orch_managers": [site.lab().host(0).address()],
         "orch_labels": { "beamline": "id30" },
     });
-    for (check, changes) in [(true, true), (false, true), (false, false)] {
+    let play = |more: &[&str]| {
         let mut command = site.lab().switch().command("python3");
         command.arg(ansible.join("bin/ansible-playbook")).args(["-i", "h3,", "-u", "root"]);
-        command.args(["-e", &variables.to_string()]).args(check.then_some("--check"));
+        command.args(["-e", &variables.to_string()]).args(more);
         command.arg(tests::binaries::workspace().join("tests/tests/hosts/playbook.yml"));
         command.env("PYTHONPATH", &ansible).env("ANSIBLE_COLLECTIONS_PATH", &home);
         command.env("HOME", &home).env("LC_ALL", "C.UTF-8").env("ORCH_CONFIG", site.config());
-        let said = run(&mut command).unwrap_or_else(|error| panic!("{error:#}"));
-        assert_eq!(said.contains("changed=0"), !changes, "{said}");
+        let said = command.output().expect("Ansible runs");
+        (said.status.success(), String::from_utf8_lossy(&[said.stdout, said.stderr].concat()).into_owned())
+    };
+    let (is_good, said) = play(&["--check"]);
+    assert!(is_good && !said.contains("changed=0"), "{said}");
+    let (is_good, said) = play(&["-e", "orch_class=laptop"]);
+    assert!(!is_good && said.contains("laptop"), "it says why there is no token: {said}");
+    for changes in [true, false] {
+        let (is_good, said) = play(&["-v"]);
+        assert!(is_good && said.contains("changed=0") != changes, "{said}");
     }
+    let journal = site.sh(site.lab().host(2), "journalctl --no-pager", &[], "").expect("its journal");
+    assert!(journal.contains("ansible") && !journal.contains("ORCHJ"), "the token is in its journal");
 }

@@ -1,3 +1,9 @@
+- name: Check the labels
+  ansible.builtin.assert:
+    that: orch_labels.values() | select('boolean') | list | length == 0
+    fail_msg: 'orch_labels: write "true" and "false" in quotes, or constraints would have to say True and False'
+    quiet: true
+
 - name: Copy the agent's files
   when: not orch_package
   ansible.builtin.copy: { src: "{{ orch_programs }}/{{ item.src }}", dest: "{{ item.dest }}", mode: "{{ item.mode }}" }
@@ -58,30 +64,44 @@
   ansible.builtin.stat: { path: /var/lib/orch-agent/identity.json }
   register: orch_identity
 
-- name: Make a token
-  when: not orch_identity.stat.exists
-  delegate_to: localhost
-  become: false
-  ansible.builtin.command:
-    argv: >-
-      {{ [orchctl, 'token', 'create', '--quiet', '--class', orch_class]
-         + (orch_labels.items() | map('join', '=')
-            | map('regex_replace', '^', '--label=') | list) }}
-  register: orch_token
-  changed_when: false
-  no_log: true
-
+# With no_log the token stays out of Ansible's output and the node's journal, and so would the errors.
 - name: Join the cluster
   when: not orch_identity.stat.exists
-  ansible.builtin.command:
-    argv: [orch-agent, join, --manager, "{{ orch_managers | join(',') }}", --token-file, "-"]
-    stdin: "{{ orch_token.stdout }}"
-    creates: /var/lib/orch-agent/identity.json
+  block:
+    - name: Check the managers
+      ansible.builtin.assert:
+        that: orch_managers | length > 0
+        fail_msg: "orch_managers: name at least one manager"
+        quiet: true
+    - name: Make a token
+      delegate_to: localhost
+      become: false
+      ansible.builtin.command:
+        argv: >-
+          {{ [orchctl, 'token', 'create', '--quiet', '--class', orch_class]
+             + (orch_labels.items() | map('join', '=')
+                | map('regex_replace', '^', '--label=') | list) }}
+      register: orch_token
+      changed_when: false
+      no_log: true
+    - name: Join with it
+      ansible.builtin.command:
+        argv: [orch-agent, join, --manager, "{{ [orch_managers] | flatten | join(',') }}", --token-file, "-"]
+        stdin: "{{ orch_token.stdout }}"
+        creates: /var/lib/orch-agent/identity.json
+      no_log: true
+  rescue:
+    - name: Say why it has not joined
+      ansible.builtin.fail:
+        msg: "{{ ansible_failed_result.stderr | default('') or ansible_failed_result.msg }}"
 
 - name: Start the agent, now and with the machine
   # A check has not copied the unit.
   when: orch_identity.stat.exists or not ansible_check_mode
   ansible.builtin.systemd_service: { name: orch-agent, state: started, enabled: true, daemon_reload: true }
+
+- name: Restart it now if it has changed, since the next run would not after a failure
+  ansible.builtin.meta: flush_handlers
 
 - name: See which node it is
   when: orch_identity.stat.exists
@@ -92,7 +112,7 @@
   changed_when: false
   check_mode: false
 
-- name: Ask the managers whether they know it; if it was removed, stop its agent and run `orch-agent leave`
+- name: Ask the managers for it; if they answer that there is no such node, stop its agent and run `orch-agent leave`
   when: orch_identity.stat.exists
   delegate_to: localhost
   become: false
