@@ -622,3 +622,21 @@ fn check_warns_as_a_deployment_does() {
     let text = "services: { web: { image: 'app:1', environment: { ID: '{{ .Service.ID }}' } } }";
     ends(cluster.ctl().say_to(&["stack", "check", "-c", "-"], text), 0, "is not filled in");
 }
+
+#[test]
+fn rollback_does_not_go_past_a_deployment_that_changed_only_a_job_or_a_cron() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let deploy = |[web, job, hour]: [u8; 3]| {
+        let web = format!("environment: [A={web}]");
+        let job = format!("deploy: {{ mode: replicated-job }}, command: ['{job}']");
+        let cron = format!("x-orch: {{ schedule: '0 {hour} 1 1 *' }}, deploy: {{}}");
+        ends(deploy(&cluster, &[("web", &web), ("job", &job), ("dump", &cron)], &["--detach"]), 0, "");
+    };
+    let rollback = || cluster.ctl().say(&["stack", "rollback", "s"]);
+    [[1, 1, 1], [2, 1, 1], [2, 2, 1]].into_iter().for_each(deploy);
+    ends(rollback(), 5, "changed job s_job and no service");
+    [[3, 2, 1], [3, 2, 2]].into_iter().for_each(deploy);
+    ends(rollback(), 5, "changed cron s-dump and no service");
+    deploy([4, 3, 3]);
+    ends(rollback(), 0, "job s_job stays");
+}

@@ -253,6 +253,7 @@ impl Plan {
             let released = service.releases.iter().map(|release| &release.spec);
             released.chain(&service.previous).chain([&service.spec])
         });
+        let specs = specs.chain(present.crons.iter().map(|cron| &cron.job));
         let now = specs.filter_map(|spec| stamp(spec)).map(|last| last.saturating_add(1)).fold(now, u64::max);
         // What the files have now is the newest version; what is external stays as it is mounted.
         let newest = |kind: ItemKind, name: &str| {
@@ -279,7 +280,7 @@ impl Plan {
             networks: stack.networks.iter().filter(is_new).cloned().collect(),
             files: stack.files.iter().map(|file| (file.clone(), !known(file))).collect(),
             services: services.collect(),
-            crons: stack.crons.iter().filter_map(|cron| self::cron(cron, present)).collect(),
+            crons: stack.crons.iter().filter_map(|cron| self::cron(cron, present, now)).collect(),
             surplus: surplus(stack, present),
         }
     }
@@ -446,9 +447,11 @@ fn service(
 }
 
 /// `None`: it is as declared.
-fn cron(wanted: &CronSpec, present: &Present) -> Option<(CronSpec, Vec<Field>)> {
+fn cron(wanted: &CronSpec, present: &Present, now: u64) -> Option<(CronSpec, Vec<Field>)> {
+    let mut wanted = wanted.clone();
+    Arc::make_mut(&mut wanted.job).labels.insert(DEPLOYED.to_owned(), now.to_string());
     let Some(known) = present.crons.iter().find(|cron| cron.name == wanted.name) else {
-        return Some((wanted.clone(), Vec::new()));
+        return Some((wanted, Vec::new()));
     };
     // Whoever suspended it had a reason.
     let job = on_top(&in_default_network(&wanted.job, Some(&known.job), present), &known.job).into();

@@ -492,8 +492,11 @@ pub(super) async fn rollback(
 ) -> Result<Code, Failure> {
     let client = session.client()?;
     let mut rows = services(&client, stack).await?;
-    // A job has no releases.
-    rows.retain(|row| row.service.job.is_none());
+    // Jobs and crons have no releases.
+    let jobs = rows.extract_if(.., |row| row.service.job.is_some()).map(|row| row.service);
+    let jobs: Vec<Service> =
+        jobs.filter(|it| it.job.as_ref().is_some_and(|job| job.cron.is_none())).collect();
+    let crons = present(&client, stack).await?.crons;
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
     let (mut views, mut seen) = (Vec::new(), 0);
     for row in rows.iter().filter(|_| last.is_some()) {
@@ -512,6 +515,13 @@ pub(super) async fn rollback(
         let told = serde_json::json!({ "stack": stack, "changed": [] });
         session.print(&told, || format!("stack {stack} has gone back from its newest deployment already"));
         return Ok(Code::DONE);
+    }
+    let of_jobs = jobs.iter().map(|job| ("job", &job.spec.name, stamp(&job.spec)));
+    let mut others = of_jobs.chain(crons.iter().map(|cron| ("cron", &cron.name, stamp(&cron.job))));
+    // What a deployment that has gone back has left is no later one.
+    let newest = views.iter().filter_map(|view| stamp(left_spec(&view.service)?)).max().max(last);
+    if let Some((kind, name, _)) = others.find(|(.., stamp)| last.is_some() && *stamp > newest) {
+        return Err(cannot(format!("changed {kind} {name} and no service")));
     }
     let is_there = |name: &str| rows.iter().any(|row| row.service.spec.name == name);
     let changed = rows.iter().map(|row| &row.service.spec).filter(|spec| stamp(spec) == last);
@@ -590,7 +600,10 @@ pub(super) async fn rollback(
             refused.push(format!("the ports of {}", before.name));
         }
     }
-    for cron in present(&client, stack).await?.crons.iter().filter(|_| !targets.is_empty()) {
+    for job in jobs.iter().filter(|job| !targets.is_empty() && stamp(&job.spec) >= last) {
+        output::warn(format!("job {} stays: what it has done is not undone", job.spec.name));
+    }
+    for cron in crons.iter().filter(|_| !targets.is_empty()) {
         output::warn(format!(
             "cron {} stays as it is: it has no releases; deploy the files of before",
             cron.name
