@@ -127,7 +127,7 @@ fn a_stack_is_deployed_changed_broken_taken_back_and_removed() {
 /// A migration, and a service that stops its replica before the next one starts.
 const MIGRATED: &str = r#"
 services:
-  migrate: { image: "orch/mimic:1", command: "work 10 ${CODE} migration-${VERSION}" }
+  migrate: { image: "orch/mimic:1", command: "work 10 ${CODE} migration-${VERSION}", configs: [script] }
   web:
     image: ${IMAGE}
     environment: { VERSION: "${VERSION}" }
@@ -135,6 +135,7 @@ services:
     deploy: { update_config: { monitor: 1s } }
     depends_on: { migrate: { condition: service_completed_successfully } }
 volumes: { data: }
+configs: { script: { content: "${SCRIPT:-good}" } }
 networks: { default: { internal: "${INTERNAL:-false}" } }
 "#;
 
@@ -170,6 +171,7 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     assert_eq!(running(), first);
     // The same when nothing but the job changes.
     ends(3, &[("CODE", "9")]);
+    assert!(ends(3, &[("CODE", "9"), ("SCRIPT", "bad")]).contains("goes back as a whole"));
     assert!(ends(0, &[]).contains("is as declared"), "the job of before is back, and complete");
 
     // In beam time the migration would run days before the service gets its release.

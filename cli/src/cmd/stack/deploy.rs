@@ -24,6 +24,7 @@ use model::{
 
 use super::{
     admit::{Quotas, ask_ahead},
+    former::FormerConfigs,
     is_declared,
     migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
     note_as_deployed,
@@ -62,6 +63,7 @@ pub(super) async fn run(
 ) -> Result<Code, Failure> {
     let client = session.client()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    let former = Arc::new(FormerConfigs::read(&client, stack).await);
     let mut attempt = 1;
     let (mut index, stored) = loop {
         // Another deployment or a removal may come between its reading and its writing.
@@ -117,7 +119,7 @@ pub(super) async fn run(
         let name = &old.spec.name;
         plan.surplus.services.retain(|other| other != name);
         remove_services(&client, &[old.id.to_string()]).await?;
-        changed.push((old.id, Undo::Restore(old.spec.clone())));
+        changed.push((old.id, Undo::Restore(old.spec.clone(), former.clone())));
         output::note(format!("service {name} is not declared any more and was removed"));
     }
     let digests = digests_before_jobs(&client, &plan, &present).await;
@@ -186,7 +188,9 @@ pub(super) async fn run(
                     // under a name that is taken.
                     let is_taken = failure.api == Some(ErrorCode::AlreadyExists);
                     let removed = known.filter(|_| service.change == Change::Again && !is_taken);
-                    changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known), None))));
+                    changed.extend(
+                        removed.map(|known| (known.id, Undo::of(service, Some(known), None, &former))),
+                    );
                     let (back, is_whole) = take_back(&client, &changed).await;
                     if changed.iter().any(|(_, undo)| undo.removed().is_some()) {
                         back.wait(session, &client, flags).await;
@@ -221,7 +225,7 @@ pub(super) async fn run(
             };
             index = index.max(at);
             let mut before = known.and_then(|it| it.rollout.clone());
-            changed.push((id, Undo::of(service, known, made)));
+            changed.push((id, Undo::of(service, known, made, &former)));
             if let Some(known) = updated.filter(|_| made.is_none()).filter(goes_on) {
                 (before, index) = (None, index.max(resume(&client, known).await?));
                 changed.push((id, Undo::RollBack(known.previous.clone(), Some(known.template))));

@@ -6,6 +6,7 @@
 
 mod admit;
 mod deploy;
+mod former;
 mod migrations;
 mod plan;
 mod remove;

@@ -6,6 +6,7 @@ use model::{
     container::Mount,
     external::address_of,
     id::ServiceId,
+    item::ItemKind,
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
     service::{ImagePin, Mode, Release, RolloutState, Service, ServiceSpec, TemplateVersion},
@@ -15,6 +16,7 @@ use model::{
 use super::{
     admit::is_of_quotas,
     deploy::{declare, remove_services},
+    former::FormerConfigs,
     plan::{Change, ServicePlan, stamp},
     present, services,
 };
@@ -40,13 +42,18 @@ pub(super) enum Undo {
     /// the one that it got, and the release of both.
     Declare(Arc<ServiceSpec>, Arc<ServiceSpec>, TemplateVersion),
     /// It took the place of this one, without which those that need it could start no replica.
-    Restore(Arc<ServiceSpec>),
+    Restore(Arc<ServiceSpec>, Arc<FormerConfigs>),
     /// The job before it had failed, and is not worth another run.
     Keep,
 }
 
 impl Undo {
-    pub(super) fn of(service: &ServicePlan, known: Option<&Service>, made: Option<TemplateVersion>) -> Self {
+    pub(super) fn of(
+        service: &ServicePlan,
+        known: Option<&Service>,
+        made: Option<TemplateVersion>,
+        former: &Arc<FormerConfigs>,
+    ) -> Self {
         match known {
             None => Self::Remove,
             Some(Service { job: Some(job), .. }) if job.state == JobState::Failed => Self::Keep,
@@ -59,7 +66,7 @@ impl Undo {
                 {
                     Arc::make_mut(&mut spec).template.container.image.clone_from(image);
                 }
-                Self::Restore(spec)
+                Self::Restore(spec, former.clone())
             }
             Some(known) if known.spec.template == service.spec.template => {
                 Self::Declare(known.spec.clone(), Arc::new(service.spec.clone()), known.template)
@@ -70,7 +77,7 @@ impl Undo {
 
     /// The name of a service that was removed, unless it was a job.
     pub(super) fn removed(&self) -> Option<&str> {
-        let Self::Restore(spec) = self else { return None };
+        let Self::Restore(spec, _) = self else { return None };
         spec.job.is_none().then_some(&spec.name)
     }
 }
@@ -144,7 +151,7 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
     drop(wait::migrations(client, changed.iter().map(|(id, _)| *id).collect(), tell).await);
     let (mut back, mut is_whole) = (Return::default(), true);
     let needs_ports = changed.iter().any(|(_, undo)| match undo {
-        Undo::Restore(_) => true,
+        Undo::Restore(..) => true,
         Undo::Declare(before, ..) => !before.ports.is_empty(),
         // It does not wait, and gets its ports afterwards.
         Undo::RollBack(..) | Undo::Remove | Undo::Keep => false,
@@ -173,7 +180,7 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
                 })
             }
             Undo::Keep => Ok(()),
-            Undo::Restore(spec) => restore(client, *id, spec).await.map(|restored| {
+            Undo::Restore(spec, former) => restore(client, *id, spec, former).await.map(|restored| {
                 let Some((target, is_as_before)) = restored else { return };
                 back.targets.push(target);
                 is_whole &= is_as_before;
@@ -183,7 +190,7 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
             let known = wait::view(client, id.to_string()).await.ok();
             let name = match (known, undo) {
                 (Some((view, _)), _) => view.service.spec.name.clone(),
-                (None, Undo::Restore(spec)) => spec.name.clone(),
+                (None, Undo::Restore(spec, _)) => spec.name.clone(),
                 (None, _) => id.to_string(),
             };
             output::warn(format!("service {name} stays as it is: {failure}"));
@@ -319,6 +326,7 @@ async fn restore(
     client: &Client,
     id: ServiceId,
     spec: &ServiceSpec,
+    former: &FormerConfigs,
 ) -> Result<Option<(Target, bool)>, Failure> {
     let name = spec.name.clone();
     // By now its name may mean what somebody else has made.
@@ -336,13 +344,20 @@ async fn restore(
     }
     let mut anew = spec.clone();
     // A new declaration can have the newest values only.
+    let mut back = Vec::new();
+    for mount in &spec.template.container.configs {
+        if former.bring_back(client, mount).await {
+            back.push((ItemKind::Config, mount));
+        }
+    }
     anew.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
     let (answer, _) = client.change(Request::CreateService(anew.into())).await?;
     let id = made(&answer)?;
     let now = wait::view(client, id.to_string()).await?.0.service.spec;
     let mounts = spec.template.container.files().zip(now.template.container.files());
     let mut is_as_before = true;
-    for ((kind, mount), _) in mounts.filter(|((_, before), (_, now))| before.version != now.version) {
+    let changed = mounts.filter(|((_, before), (_, now))| before.version != now.version);
+    for (kind, mount) in changed.map(|(before, _)| before).filter(|before| !back.contains(before)) {
         output::warn(format!(
             "service {name} is back with the new value of {kind} {}: deploy the files of before",
             mount.name
