@@ -31,6 +31,9 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
         }
         let why = match store.service_by_name(name) {
             None => "which does not exist",
+            Some(needed) if needed.job.as_ref().is_some_and(|job| job.state == JobState::Failed) => {
+                "a job that has failed"
+            }
             Some(needed) if needed.job.is_some() && since(store, needed, healthy_since).is_none() => {
                 "a job that is not complete"
             }
