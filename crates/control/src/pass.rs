@@ -11,7 +11,8 @@ use model::{
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     node::{Availability, NodeClass, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
-    task::{Inheritance, NO_IMAGE, PendingReason, Task, TaskState},
+    session::BIND_MISSING,
+    task::{Inheritance, NO_IMAGE, PendingReason, Task},
     time::ClusterTime,
 };
 use rustc_hash::FxHashMap;
@@ -25,7 +26,7 @@ use crate::{
     lease, loads, needs, order,
     plan::{IdSource, MAX_DECISIONS},
     reports::FirstReports,
-    restart,
+    restart::{self, was_rejected_for},
     room::StuckByNode,
     scheduler::{Batch, Want, nodes::Nodes},
     slots::SLACK,
@@ -372,9 +373,9 @@ impl Pass<'_> {
         !has_preference && !self.store.tasks_on_node(node).any(is_beside)
     }
 
-    /// A node that has run the image, once two others could not get it: the registry may have
-    /// deleted it, and the next rejection fails the release.
-    fn node_with_image(&self, fill: &Fill<'_>, avoid: &[NodeId]) -> Option<NodeId> {
+    /// A node that has run the image, once two others lacked it or a path: the registry may have
+    /// deleted it, few nodes may have the path, and the next rejection fails the release.
+    fn node_that_ran(&self, fill: &Fill<'_>, avoid: &[NodeId]) -> Option<NodeId> {
         if avoid.is_empty() {
             return None;
         }
@@ -382,9 +383,7 @@ impl Pass<'_> {
         let image =
             |version| Some((&service.template_of(version)?.container.image, service.pins.get(&version)));
         let is_same = |task: &&Task| image(task.template) == image(fill.version);
-        let lacked = |task: &&Task| {
-            task.observed.state == TaskState::Rejected && task.observed.message.starts_with(NO_IMAGE)
-        };
+        let lacked = |task: &&Task| was_rejected_for(task, NO_IMAGE) || was_rejected_for(task, BIND_MISSING);
         self.store.tasks_of_slot(service.id, fill.slot).filter(is_same).filter(lacked).nth(1)?;
         let ran = self.store.tasks_of_service(service.id).filter(is_same);
         let nodes = ran.filter(|task| !task.observed.image.is_empty()).filter_map(|task| task.node);
@@ -490,7 +489,7 @@ impl Pass<'_> {
         let before = fill.previous.and_then(|task| task.node).filter(|node| !avoid.contains(node));
         let near = before
             .filter(|node| !hook && self.fetches.has(fill.service, *node) && self.may_stay(fill, *node));
-        let near = near.or_else(|| self.node_with_image(fill, avoid));
+        let near = near.or_else(|| self.node_that_ran(fill, avoid));
         claims::hold(self, want, template);
         let ids = &mut self.ids;
         if let (Some(_), None) = (near, only) {

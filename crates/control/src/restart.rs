@@ -65,6 +65,11 @@ pub(crate) fn failures(task: &Task) -> u32 {
     before.saturating_add(u32::from(task.observed.state == TaskState::Rejected))
 }
 
+/// Whether its node has rejected a task with a message that begins like this.
+pub(crate) fn was_rejected_for(task: &Task, why: &str) -> bool {
+    task.observed.state == TaskState::Rejected && task.observed.message.starts_with(why)
+}
+
 /// The node that rejected the slot last.
 pub(crate) fn last_rejected_by(inherited: &Inheritance) -> Option<NodeId> {
     inherited.avoid.last().copied()

@@ -9,6 +9,7 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
+    session::BIND_MISSING,
     task::{DesiredState, Task},
     time::ClusterTime,
 };
@@ -20,7 +21,7 @@ use crate::{
     needs,
     pass::Pass,
     reconcile::slot::{fits_nowhere, node_of},
-    restart::runs_once,
+    restart::{runs_once, was_rejected_for},
     scheduler::{
         Batch, Want, fits, lack,
         nodes::Nodes,
@@ -119,10 +120,22 @@ pub(crate) fn stuck_on_all<'s>(
             {
                 format!("its successor would wait for {needed}")
             }
-            _ => match batch.place(&mut nodes, want, || task.id) {
-                Ok(_) => continue,
-                Err(reason) => missing(store, &mut nodes, want, id).unwrap_or(reason.message),
-            },
+            _ => {
+                // A drain that is under way waits for none of them: nothing would say that the path
+                // is there by now.
+                let barred = if is_new(task) { without_path(store, service, template) } else { Vec::new() };
+                match batch.place_but_on(&mut nodes, want, &barred, || task.id) {
+                    Ok(_) => continue,
+                    Err(_) if !barred.is_empty() && fits(&mut nodes, want) => {
+                        let names: Vec<_> = barred.iter().map(|id| node_name(store, *id)).collect();
+                        format!(
+                            "a path that it mounts was missing on {}; if it is there by now, --force moves it",
+                            names.join(", ")
+                        )
+                    }
+                    Err(reason) => missing(store, &mut nodes, want, id).unwrap_or(reason.message),
+                }
+            }
         };
         if task.is_active() && store.node(id).is_some_and(|node| node.state == NodeState::Ready) {
             stuck.entry(id).or_default().push(Stuck {
@@ -133,6 +146,21 @@ pub(crate) fn stuck_on_all<'s>(
         }
     }
     stuck
+}
+
+/// The nodes whose newest task with these mounts was rejected for a missing path.
+fn without_path(store: &Store, service: &Service, template: &TaskTemplate) -> Vec<NodeId> {
+    let is_alike = |task: &&Task| {
+        service.template_of(task.template).is_some_and(|it| it.container.mounts == template.container.mounts)
+    };
+    let mut tasks: Vec<&Task> = store.tasks_of_service(service.id).filter(is_alike).collect();
+    tasks.sort_by_key(|task| task.since);
+    let newest: BTreeMap<NodeId, &Task> = tasks.into_iter().filter_map(|it| Some((it.node?, it))).collect();
+    newest
+        .into_iter()
+        .filter(|(_, task)| was_rejected_for(task, BIND_MISSING))
+        .map(|(node, _)| node)
+        .collect()
 }
 
 /// Whether a task of a drained or paused node is still to get a successor on another one.

@@ -159,16 +159,9 @@ fn a_backup_does_not_wait_for_the_freeze_of_a_node_with_an_old_copy() {
 }
 
 fn first_difference(expected: &str, actual: &str) -> String {
-    let mut pairs = expected
-        .lines()
-        .map(Some)
-        .chain(std::iter::repeat(None))
-        .zip(actual.lines().map(Some).chain(std::iter::repeat(None)));
-    let (number, (old, new)) = (1..)
-        .map(|number| (number, pairs.next().expect("endless")))
-        .find(|(_, (old, new))| old != new || old.is_none())
-        .expect("endless");
-    format!("  line {number}\n  - {}\n  + {}", old.unwrap_or("(end)"), new.unwrap_or("(end)"))
+    let pairs = expected.lines().chain(["(end)"]).zip(actual.lines().chain(["(end)"]));
+    let ((old, new), number) = pairs.zip(1..).find(|((old, new), _)| old != new).unwrap_or_default();
+    format!("  line {number}\n  - {old}\n  + {new}")
 }
 
 fn run(name: &str, script: &str) -> String {
@@ -596,8 +589,8 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             spec.template.container.ports =
                 vec![PortSpec { target: 80, published, protocol: Default::default() }];
         }
-        "volume" | "cache" | "shared" | "reads" => spec.template.container.mounts.push(Mount {
-            source: MountSource::Volume(value.into()),
+        "volume" | "cache" | "shared" | "reads" | "bind" => spec.template.container.mounts.push(Mount {
+            source: if key == "bind" { MountSource::Bind } else { MountSource::Volume }(value.into()),
             target: "/data".into(),
             read_only: key == "reads",
             cache: key == "cache",
