@@ -565,18 +565,8 @@ async fn prepare(
         } else {
             new_value(stack, &present, file)
         };
-        let (answer, at) = match client.change(request).await {
-            Err(refusal)
-                if refusal.api == Some(ErrorCode::Invalid) && present.is_foreign(&stack.name, file) =>
-            {
-                let StackFile { kind, name, .. } = file;
-                return Err(Failure::invalid(format!(
-                    "there is a {kind} {name} with another value that is not of this stack: give yours another \
-                     name, or write external: true"
-                )));
-            }
-            changed => changed?,
-        };
+        let (answer, at) =
+            client.change(request).await.map_err(|it| present.explain(&stack.name, file, it))?;
         let Answer::Item { version, services } = answer else { return Err(unexpected()) };
         if !services.is_empty() {
             let (StackFile { kind, name, .. }, others) = (file, services.join(", "));

@@ -346,9 +346,10 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
                 values.push(what);
             }
             Ok(_) => {}
-            Err(refusal) if refusal.api.is_some() => {
-                output::note(format!("{what} is not compared: {refusal}"))
-            }
+            Err(refusal) if refusal.api.is_some() => output::note(format!(
+                "{what} is not compared: {}",
+                present.explain(&stack.name, file, refusal)
+            )),
             Err(failure) => return Err(failure),
         }
     }

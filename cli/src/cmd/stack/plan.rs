@@ -11,7 +11,7 @@ use model::{
     item::{FileMount, ItemKind},
     job::JobState,
     network::NetworkSpec,
-    request::ItemView,
+    request::{ErrorCode, ItemView},
     service::{Service, ServiceSpec},
     stack::{DEPLOYED, DIGEST, REMOVED},
 };
@@ -166,6 +166,18 @@ impl Present {
     pub fn is_foreign(&self, stack: &str, file: &StackFile) -> bool {
         let is_it = |item: &&ItemView| (item.spec.kind, &item.spec.name) == (file.kind, &file.name);
         self.items.iter().find(is_it).is_some_and(|item| !is_of(stack, &item.spec.labels))
+    }
+
+    /// Says in the words of the files why a new value was refused.
+    pub fn explain(&self, stack: &str, file: &StackFile, refusal: Failure) -> Failure {
+        if refusal.api != Some(ErrorCode::Invalid) || !self.is_foreign(stack, file) {
+            return refusal;
+        }
+        let StackFile { kind, name, .. } = file;
+        Failure::invalid(format!(
+            "there is a {kind} {name} with another value that is not of this stack: give yours another name, or \
+             write external: true"
+        ))
     }
 
     /// The names of a stack's networks.
