@@ -640,3 +640,18 @@ fn rollback_does_not_go_past_a_deployment_that_changed_only_a_job_or_a_cron() {
     deploy([4, 3, 3]);
     ends(rollback(), 0, "job s_job stays");
 }
+
+#[test]
+fn a_renamed_volume_is_told_with_the_way_to_its_data() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let run = |verb: &str, key: &str, fields: &str| {
+        let db = format!("image: 'app:1', deploy: {{ replicas: 0 }}, volumes: ['{key}:/var/lib/mysql']");
+        let text = format!("services: {{ db: {{ {db} }} }}\nvolumes: {{ {key}: {{ {fields} }} }}");
+        cluster.ctl().say_to(&["stack", verb, "-c", "-", "s"], &text)
+    };
+    ends(run("deploy", "data", ""), 0, "");
+    ends(run("diff", "maria", "name: s_data"), 0, "nothing to change");
+    for verb in ["diff", "deploy"] {
+        ends(run(verb, "maria", ""), 0, "give the volume `name: s_data`");
+    }
+}

@@ -83,7 +83,7 @@ pub(super) async fn run(
     for cron in present.suspended(stack) {
         output::warn(format!("cron {cron} stays suspended: orchctl cron resume {cron}"));
     }
-    present.late_labels(stack).into_iter().for_each(output::warn);
+    present.late_labels(stack).into_iter().chain(present.left_volumes(stack)).for_each(output::warn);
     advise(&plan, &present);
     let mut targets = Vec::new();
     let (mut changed, mut given_up) = (Vec::new(), Vec::new());

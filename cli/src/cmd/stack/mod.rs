@@ -318,6 +318,7 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     present.keeps_networks(stack)?;
     // No refusal: a pipeline may make them between this and the deployment.
     present.lacking(stack).into_iter().chain(present.late_labels(stack)).for_each(output::warn);
+    present.left_volumes(stack).into_iter().for_each(output::warn);
     for known in &mut present.services {
         if let Some(declared) = stack.services.iter().find(|spec| spec.name == known.spec.name) {
             assume_hidden(&declared.name, Arc::make_mut(&mut known.spec), declared);

@@ -6,6 +6,7 @@ use std::{
 };
 
 use model::{
+    container::MountSource,
     cron::CronSpec,
     hash::Fnv,
     item::{FileMount, ItemKind},
@@ -229,6 +230,29 @@ impl Present {
                         "network {} does not get the label {key}={value}: it keeps those that it was \
                          made with; give it another name in the files",
                         known.name
+                    ));
+                }
+            }
+        }
+        warnings
+    }
+
+    /// A warning for each volume with data that another one takes the place of.
+    pub fn left_volumes(&self, stack: &Stack) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for ServiceSpec { name, template, .. } in &stack.services {
+            let Some(known) = self.service(name) else { continue };
+            let (before, after) = (&known.spec.template.container.mounts, &template.container.mounts);
+            for old in before.iter().filter(|old| !old.cache && !old.read_only) {
+                if let MountSource::Volume(left) = &old.source
+                    && after.iter().all(|new| new.source != old.source)
+                    && let Some(MountSource::Volume(new)) =
+                        after.iter().find(|new| new.target == old.target).map(|new| &new.source)
+                {
+                    warnings.push(format!(
+                        "service {name} gets volume {new} at {}; its data and their backup schedule stay with \
+                         volume {left}. To go on with them, give the volume `name: {left}` in the files",
+                        old.target
                     ));
                 }
             }
