@@ -3,15 +3,18 @@
 //! A task takes new connections and requests while it is wanted, runs, is healthy, and its node is not known to be down. The
 //! moment the managers decide to stop it, it is out of every table; its own agent lets what is under way end first.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use model::{
-    id::{NetworkId, NodeId},
+    id::{NetworkId, NodeId, TaskId},
     item::ItemKind,
     network::{Network, base_of},
     node::{Node, NodeClass, NodeState},
     route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
-    service::Service,
+    service::{Service, Slot},
     stack::NAMESPACE,
     task::{DesiredState, Health, Task, TaskState},
     template::TaskFacts,
@@ -19,6 +22,9 @@ use model::{
 use store::Store;
 
 use crate::{certificates, failover};
+
+/// Slots of a service whose host names are kept for them; each costs a look at all nodes.
+const MAX_ABSENT_HOSTS: usize = 64;
 
 /// How a service is reached; `None` when nothing but its own node reaches it. Linear in the number of its tasks.
 pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
@@ -63,6 +69,7 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         aliases: aliases_of(store, service),
         stack: service.spec.labels.get(NAMESPACE).cloned().unwrap_or_default(),
         created: service.created,
+        absent_hosts: absent_hosts(store, service, &endpoints),
         addresses,
         ports: service.spec.ports.iter().map(|port| with_version(store, port)).collect(),
         endpoints,
@@ -89,8 +96,29 @@ fn hostname(store: &Store, service: &Service, task: &Task) -> Option<String> {
     let facts =
         TaskFacts { service: &service.spec.name, slot: task.slot, task: task.id, node_name, node: node.id };
     let name = facts.fill(declared).to_ascii_lowercase();
-    let is_of_node = node_name.split('.').next().is_some_and(|short| short.eq_ignore_ascii_case(&name));
-    (!name.contains('.') && !is_of_node).then_some(name)
+    (!name.contains('.') && !is_called(node, &name)).then_some(name)
+}
+
+fn is_called(node: &Node, name: &str) -> bool {
+    node.facts.hostname.split('.').next().is_some_and(|short| short.eq_ignore_ascii_case(name))
+}
+
+/// The host names that its slots have on whatever node, and no endpoint has.
+fn absent_hosts(store: &Store, service: &Service, endpoints: &[Endpoint]) -> Vec<String> {
+    let Some(declared) = &service.spec.template.container.hostname else { return Vec::new() };
+    let name = |number| {
+        let [one, other] = [(1, "a"), (2, "b")].map(|(id, node_name)| {
+            let (slot, task, node) = (Slot::Replica(number), TaskId(id), NodeId(id));
+            TaskFacts { service: &service.spec.name, slot, task, node_name, node }.fill(declared)
+        });
+        // One that depends on its task or node is not known beforehand.
+        (one == other && !one.contains('.')).then(|| one.to_ascii_lowercase())
+    };
+    let mut names: BTreeSet<String> = service.slots().take(MAX_ABSENT_HOSTS).filter_map(name).collect();
+    for endpoint in endpoints {
+        names.remove(&endpoint.hostname);
+    }
+    names.into_iter().filter(|name| !store.nodes().any(|node| is_called(node, name))).collect()
 }
 
 /// Where the published ports lead in a task; empty unless it is of a release that listens

@@ -470,7 +470,8 @@ fn size(route: &ServiceRoute) -> usize {
     });
     let endpoints: usize = route.endpoints.iter().map(|it| ENDPOINT + it.hostname.len()).sum();
     let names = route.stack.len() + route.aliases.iter().map(|(_, alias)| ALIAS + alias.len()).sum::<usize>();
-    ROUTE + names + endpoints + route.ports.len() * PORT + texts.sum::<usize>()
+    let absent: usize = route.absent_hosts.iter().map(|name| name.len() + 3).sum();
+    ROUTE + names + absent + endpoints + route.ports.len() * PORT + texts.sum::<usize>()
 }
 
 #[cfg(test)]

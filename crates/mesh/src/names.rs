@@ -7,7 +7,7 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
-use crate::table::{Network, Table};
+use crate::table::{Names, Network, Table};
 
 /// A service's address may be kept this long.
 const SERVICE_TTL: Duration = Duration::from_secs(30);
@@ -67,17 +67,8 @@ pub fn resolve(
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     let stack = table.stack_of(asker);
     let own = networks.clone().filter_map(|network| network.by_stack.get(stack?));
-    let known = own.chain(networks.clone().map(|network| &network.names));
-    let find = |name: &str| known.clone().find_map(|names| names.services.get(name));
-    let found = match name.strip_prefix("tasks.").and_then(find) {
-        Some(service) => Some((rotated(&service.tasks, random), TASKS_TTL)),
-        // A name or an alias may begin with `tasks.` itself.
-        None => find(&name).map(|service| (service.address.into_iter().collect(), SERVICE_TTL)),
-    };
-    let found = found.or_else(|| {
-        let (_, addresses) = known.clone().find_map(|names| names.hosts.get(&name))?;
-        Some((rotated(addresses, random), TASKS_TTL))
-    });
+    let all = networks.clone().map(|network| &network.names);
+    let found = look_up(own, &name, random).or_else(|| look_up(all, &name, random));
     match found {
         Some((addresses, ttl)) if kind == Kind::A && !addresses.is_empty() => {
             Reply::Addresses { addresses, ttl }
@@ -86,6 +77,24 @@ pub fn resolve(
         None if is_inside || is_ours(&name) || is_reverse_of(network, table, &name) => Reply::Unknown,
         None => Reply::Forward,
     }
+}
+
+/// The addresses of a name and their TTL. Services go before host names.
+fn look_up<'a>(
+    mut known: impl Iterator<Item = &'a Names> + Clone,
+    name: &str,
+    random: u64,
+) -> Option<(Vec<Ipv4Addr>, Duration)> {
+    let find = |name: &str| known.clone().find_map(|names| names.services.get(name));
+    let found = match name.strip_prefix("tasks.").and_then(find) {
+        Some(service) => Some((rotated(&service.tasks, random), TASKS_TTL)),
+        // A name or an alias may begin with `tasks.` itself.
+        None => find(name).map(|service| (service.address.into_iter().collect(), SERVICE_TTL)),
+    };
+    found.or_else(|| {
+        let (_, addresses) = known.find_map(|names| names.hosts.get(name))?;
+        Some((rotated(addresses, random), TASKS_TTL))
+    })
 }
 
 /// Names that nobody outside could know.

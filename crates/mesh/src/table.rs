@@ -604,6 +604,9 @@ impl Names {
                 self.hosts.entry(endpoint.hostname.clone()).or_insert((route.service, Vec::new()));
             addresses.extend((*first == route.service).then_some(address));
         }
+        for host in &route.absent_hosts {
+            self.hosts.entry(host.clone()).or_insert((route.service, Vec::new()));
+        }
         // A service's own name goes before what others call themselves.
         for (_, alias) in route.aliases.iter().filter(|(own, _)| *own == network) {
             self.services.entry(alias.to_ascii_lowercase()).or_insert_with(|| name.clone());

@@ -70,6 +70,10 @@ pub struct ServiceRoute {
     /// When it was made: all others find the oldest service that has such a name.
     #[serde(default)]
     pub created: ClusterTime,
+    /// The host names of wanted replicas that are no endpoint now. Nobody is found by them
+    /// meanwhile, or production would reach staging during each update.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent_hosts: Vec<String>,
     /// Its address in each of its networks, the same for its whole life.
     #[serde(default)]
     pub addresses: Vec<NetworkAddress>,

@@ -94,6 +94,12 @@ fn a_replica_is_found_by_its_host_name_on_whatever_node() {
     inside(&site, "client", &["resolve", site.cluster.node(1).name()]).expect_err("a machine's name");
     site.ok(&["service", "update", "etcd", "--force", "--quiet"]);
     both().expect("their successors are found");
+
+    // While a replica has no place, a newer service with its host name does not stand in for it.
+    site.ok(&["service", "update", "etcd", "--detach", "--replicas", "3", "--replicas-max-per-node", "1"]);
+    site.create("third", 1, &["--network", "shop", "--hostname", "etcd-3"]);
+    told(&site, "client", &["resolve", "tasks.third"]);
+    assert_eq!(inside(&site, "client", &["resolve", "etcd-3"]).unwrap_or_default(), "");
 }
 
 /// Containers keep the MAC address of their name server for half a minute.

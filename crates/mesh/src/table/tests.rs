@@ -267,3 +267,14 @@ fn of_services_with_one_alias_a_stack_finds_its_own_and_all_others_the_oldest() 
         assert_eq!(addresses, [Ipv4Addr::new(10, 20, 255, found)], "{stack}");
     }
 }
+
+#[test]
+fn the_host_name_of_an_absent_replica_means_nothing_of_another_stack() {
+    let own =
+        ServiceRoute { stack: "prod".into(), absent_hosts: vec!["mq".into()], ..service(1, Vec::new()) };
+    let other = ServiceRoute { aliases: vec![(NETWORK, "mq".into())], ..service(2, Vec::new()) };
+    let (asker, mut config) = (Ipv4Addr::new(10, 20, 1, 8), config(vec![own, other]));
+    config.stacks = vec![(asker, "prod".into())];
+    let (table, _) = Table::compile(&config, &seal);
+    assert_eq!(resolve(&table, &table.networks[0], asker, "mq", Kind::A, 0), Reply::Nothing);
+}
