@@ -5,7 +5,7 @@
 //! what its declaration named before. What belongs to the site (directories, devices, ports, labels of nodes,
 //! images, power over a node) takes grants instead: see `model::policy::host` and `model::policy::admit`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::decide::Person;
 use model::{
@@ -292,15 +292,18 @@ impl Person<'_> {
             Name::Peer(name) => self.of_others("fail over with", Resource::new(ResourceKind::Service, name)),
             Name::Network(name) => self.of_others("join", Resource::new(ResourceKind::Network, name)),
             Name::Host { network, name } => {
-                let doing = format!("be called \"{name}\" in network \"{network}\" as is");
+                let doing = format!("be called \"{name}\" in network \"{network}\"");
                 // Whoever is in it asks for the names of all its networks there.
-                let others = self.store.services_in(network).filter(|member| !self.has(Owner::of(member)));
-                let mut networks: BTreeSet<&str> = others
-                    .flat_map(|member| &member.template.container.networks)
-                    .map(String::as_str)
-                    .collect();
-                networks.insert(network);
-                beside(&doing, networks.into_iter().flat_map(|it| self.store.found_as(it, name)).collect())
+                let mut asking = BTreeMap::new();
+                for member in self.store.services_in(network).filter(|member| !self.has(Owner::of(member))) {
+                    asking.extend(member.template.container.networks.iter().map(|it| (it, &member.name)));
+                }
+                let found = |network| self.store.found_as(network, name).collect();
+                beside(&format!("{doing} as is"), found(network)).or_else(|| {
+                    asking.into_iter().find_map(|(other, member)| {
+                        beside(&format!("{doing}, where \"{member}\" means by that name"), found(other))
+                    })
+                })
             }
             Name::Port(port) => {
                 let doing = format!("take requests on port {} from", port.published);

@@ -210,14 +210,16 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
         let mut spec = of_team(name, if *who == ann { "mx" } else { "mal" });
         spec.template.container.networks = networks.iter().map(|&network| network.into()).collect();
         spec.aliases.extend(alias.map(|alias| ("front".to_owned(), vec![alias.to_owned()])));
-        world.insist(who.clone(), Request::CreateService(spec.into())).map(drop).map_err(|error| error.code)
+        world.insist(who.clone(), Request::CreateService(spec.into())).map(drop)
     };
+    let is_denied = |error: model::request::ApiError| error.code == ErrorCode::Denied;
     create(&ann, "db", &["back"], None).expect("its own");
     create(&ann, "web", &["front", "back"], Some("www.example.org")).expect("its own");
-    assert_eq!(create(&mal, "guest", &["front"], Some("db")), Err(ErrorCode::Denied));
-    assert_eq!(create(&mal, "ldap.example.org", &["front"], None), Err(ErrorCode::Denied));
+    let refusal = create(&mal, "guest", &["front"], Some("db")).expect_err("ann's");
+    assert!(refusal.message.contains("where \"web\" means by that name service \"db\""), "{refusal}");
+    assert!(create(&mal, "ldap.example.org", &["front"], None).is_err_and(is_denied));
     create(&mal, "guest", &["front"], Some("cache")).expect("nobody's");
-    assert_eq!(create(&ann, "cache", &[], None), Err(ErrorCode::Denied), "in the default network too");
+    assert!(create(&ann, "cache", &[], None).is_err_and(is_denied), "in the default network too");
 }
 
 #[test]
