@@ -655,3 +655,38 @@ fn a_renamed_volume_is_told_with_the_way_to_its_data() {
         ends(run(verb, "maria", ""), 0, "give the volume `name: s_data`");
     }
 }
+
+#[test]
+fn a_port_of_another_stack_is_refused_before_anything_changes() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let other = ["service", "create", "--name", "other", "--replicas", "0", "--publish", "8080:80", "app:1"];
+    cluster.ctl().ok(&other).expect("a service");
+    ends(deploy(&cluster, &[("db", ""), ("web", "")], &[]), 0, "");
+    let next = [("db", "init: true"), ("web", "ports: ['8080:80']")];
+    ends(deploy(&cluster, &next, &[]), 5, "no service of the stack was changed");
+}
+
+#[test]
+fn diff_and_deploy_agree_on_quotas_and_count_crons() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let quota = ["policy", "set", "few", "--service", "s*", "--quota-replicas", "4", "--quota-services", "2"];
+    ctl.ok(&quota).expect("a quota");
+    let run = |verb: &[&str], services: &[&str]| {
+        let text = format!("services: {{ {} }}", services.join(", "));
+        ctl.say_to(&[&["stack"], verb, &["-c", "-", "s"]].concat(), &text)
+    };
+    let [a1, a3, b1, b3] = [("a", 1), ("a", 3), ("b", 1), ("b", 3)].map(|(name, replicas)| {
+        let deploy = format!("replicas: {replicas}, update_config: {{ order: stop-first }}");
+        format!("{name}: {{ image: 'app:1', deploy: {{ {deploy} }} }}")
+    });
+    let (deploy, cron) = (["deploy", "--detach"], "c: { image: 'app:1', x-orch: { schedule: '0 3 1 1 *' } }");
+    ends(run(&deploy, &[&a1, &b1, cron]), 4, "no service of the stack was changed");
+    ends(run(&deploy, &[&a1, &b1]), 0, "");
+    ends(run(&["diff"], &[&a3, &b3]), 0, "quota.replicas");
+    ends(run(&deploy, &[&a1, &b3]), 0, "");
+    let said = run(&["diff"], &[&a3, &b1]);
+    assert!(said.code == 0 && !said.out.contains("refused"), "{said:?}");
+    ends(run(&["diff"], &[&a1, cron]), 0, "unless with --prune");
+    ends(run(&["deploy", "--detach", "--prune"], &[&a1, cron]), 0, "");
+}

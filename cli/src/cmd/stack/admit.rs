@@ -15,7 +15,10 @@ use model::{
     service::{Mode, Service, ServiceSpec},
 };
 
-use super::plan::{Change, Plan, Present, ServicePlan};
+use super::{
+    deploy::competes,
+    plan::{Change, Plan, Present, ServicePlan},
+};
 use crate::{
     client::Client,
     cmd::{cron, service},
@@ -27,14 +30,15 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Quotas {
     policies: Vec<Policy>,
-    services: BTreeMap<String, Arc<ServiceSpec>>,
+    services: Vec<Arc<ServiceSpec>>,
     crons: Vec<ServiceSpec>,
     nodes: u64,
 }
 
-/// The first service for which no quota is left.
+/// The first service or cron for which no quota is left.
 pub(super) struct Excess {
-    service: String,
+    kind: &'static str,
+    name: String,
     breaches: Vec<Breach>,
 }
 
@@ -51,43 +55,66 @@ impl Quotas {
         let nodes: Vec<NodeView> = client.ask(Request::ListNodes).await?;
         Ok(Self {
             policies,
-            services: services.map(|service| (service.spec.name.clone(), service.spec)).collect(),
-            crons: crons
-                .map(|it| ServiceSpec { name: it.spec.name.clone(), ..(*it.spec.job).clone() })
-                .collect(),
+            services: services.map(|service| service.spec).collect(),
+            crons: crons.map(|cron| as_counted(&cron.spec)).collect(),
             nodes: nodes.len() as u64,
         })
     }
 
-    /// Goes through a plan in its order, after these services were removed.
-    pub(super) fn excess(&self, plan: &Plan, removed: &[&Service]) -> Option<Excess> {
-        let mut there: BTreeMap<&str, &ServiceSpec> =
-            self.services.iter().map(|(name, spec)| (name.as_str(), &**spec)).collect();
-        there.retain(|name, _| removed.iter().all(|service| service.spec.name != *name));
-        changing(plan).find_map(|ServicePlan { name, spec, .. }| {
-            let old = there.remove(name.as_str());
-            let others: Vec<&ServiceSpec> = there.values().copied().chain(&self.crons).collect();
+    /// Goes through a plan as a deployment does, after these services were removed.
+    pub(super) fn excess(&self, plan: &Plan, present: &Present, removed: &[&Service]) -> Option<Excess> {
+        let mut there: BTreeMap<_, &ServiceSpec> = BTreeMap::new();
+        let stays = |spec: &&Arc<ServiceSpec>| removed.iter().all(|service| service.spec.name != spec.name);
+        there.extend(self.services.iter().filter(stays).map(|spec| (("service", &spec.name), &**spec)));
+        there.extend(self.crons.iter().map(|spec| (("cron", &spec.name), spec)));
+        let mut services: Vec<&ServicePlan> = changing(plan).collect();
+        services.sort_by_key(|service| !service.shrinks(present));
+        let crons: Vec<ServiceSpec> = plan.crons.iter().map(|(cron, _)| as_counted(cron)).collect();
+        let services = services.into_iter().map(|service| ("service", &service.spec));
+        services.chain(crons.iter().map(|spec| ("cron", spec))).find_map(|(kind, spec)| {
+            let old = there.remove(&(kind, &spec.name));
+            let others: Vec<&ServiceSpec> = there.values().copied().collect();
             let breaches = quota::judge(&self.policies, &[(old, spec)], &others, self.nodes);
-            there.extend(spec.job.is_none().then_some((name.as_str(), spec)));
-            (!breaches.is_empty()).then(|| Excess { service: name.clone(), breaches })
+            there.extend((kind == "cron" || spec.job.is_none()).then_some(((kind, &spec.name), spec)));
+            (!breaches.is_empty()).then(|| Excess { kind, name: spec.name.clone(), breaches })
         })
     }
+}
+
+impl Excess {
+    fn why(&self) -> String {
+        self.breaches.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// Quotas count a cron as its job under its own name.
+fn as_counted(cron: &CronSpec) -> ServiceSpec {
+    ServiceSpec { name: cron.name.clone(), ..(*cron.job).clone() }
 }
 
 fn changing(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
     plan.services.iter().filter(|service| service.change != Change::Same)
 }
 
-/// Asks the managers about each service by itself.
+/// Asks the managers about each service and cron by itself.
 ///
 /// # Errors
-/// Roles, policies or quotas are against one, or its registry does not have its image.
+/// Roles, policies or quotas are against one, its registry does not have its image, or a service
+/// outside the stack has its port or volume.
 pub(super) async fn ask_ahead(
     client: &Client,
     plan: &Plan,
     present: &Present,
     excess: Option<Excess>,
 ) -> Result<(), Failure> {
+    // Crons come last, where nothing is taken back for them.
+    for (cron, _) in &plan.crons {
+        let preview =
+            client.ask::<Preview>(Request::Preview(Box::new(Request::SetCron(cron.clone().into()))));
+        if let Some(refusal) = preview.await.err().filter(|it| !is_left_to_excess(it, plan)) {
+            return Err(refusal);
+        }
+    }
     let changes_mode = |service: &&ServicePlan| {
         let known = present.service(&service.name).filter(|_| service.change == Change::Update);
         known.is_some_and(|known| (known.spec.mode == Mode::Global) != (service.spec.mode == Mode::Global))
@@ -95,29 +122,30 @@ pub(super) async fn ask_ahead(
     let previews = changing(plan).map(async |service| {
         let request = declaring(service.spec.clone(), service.change, present);
         let preview = client.ask::<Preview>(Request::Preview(Box::new(request.clone()))).await;
-        let lacks_quota = excess.as_ref().is_some_and(|excess| excess.service == service.name);
-        preview.is_err_and(|refusal| stays(&refusal, lacks_quota)).then_some((&service.name, request))
+        let lacks_quota = excess.as_ref().is_some_and(|it| it.kind == "service" && it.name == service.name);
+        let refusal = preview.err()?;
+        (stays(&refusal, lacks_quota) || is_for_outsider(client, &refusal, &service.spec, present).await)
+            .then_some((&service.name, request))
     });
-    let (name, failure) = match (join_all(previews).await.into_iter().flatten().next(), &excess) {
+    let (kind, name, failure) = match (join_all(previews).await.into_iter().flatten().next(), &excess) {
         // A preview leaves no record of the refusal.
         (Some((name, request)), _) => match client.change(request).await {
-            Err(failure) => (name, failure),
+            Err(failure) => ("service", name, failure),
             Ok(_) => return Err(Failure::error("the cluster has just changed: deploy the stack again")),
         },
-        (None, Some(Excess { service, breaches })) => {
-            let breaches: Vec<String> = breaches.iter().map(ToString::to_string).collect();
-            (service, ApiError::new(ErrorCode::Denied, breaches.join("; ")).into())
+        (None, Some(excess)) => {
+            (excess.kind, &excess.name, ApiError::new(ErrorCode::Denied, excess.why()).into())
         }
         // Last, or somebody removes the service for a stack that is refused all the same.
         (None, None) => match changing(plan).find(changes_mode) {
             Some(ServicePlan { name, .. }) => {
                 let advice = format!("give it another name, or first: orchctl service rm {name}");
-                (name, Failure::invalid(format!("a service stays replicated or global; {advice}")))
+                ("service", name, Failure::invalid(format!("a service stays replicated or global; {advice}")))
             }
             None => return Ok(()),
         },
     };
-    let message = format!("service {name}: {failure}\nno service of the stack was changed");
+    let message = format!("{kind} {name}: {failure}\nno service of the stack was changed");
     Err(Failure { message, problems: Vec::new(), ..failure })
 }
 
@@ -146,7 +174,11 @@ pub(super) async fn effects(
         let is_whole = spec == service.spec;
         let effect = match preview(client, declaring(spec, service.change, present), plan).await? {
             Some(Ok(preview)) if is_update && is_whole => Ok(preview),
-            Some(Err(refusal)) if is_update || frees_nothing || stays(&refusal, false) => {
+            Some(Err(refusal)) if is_left_to_excess(&refusal, plan) => continue,
+            Some(Err(refusal))
+                if (is_update || frees_nothing || stays(&refusal, false))
+                    || is_for_outsider(client, &refusal, &service.spec, present).await =>
+            {
                 Err(refusal.to_string())
             }
             _ => continue,
@@ -155,15 +187,21 @@ pub(super) async fn effects(
     }
     for (cron, _) in plan.crons.iter().filter(|_| asks) {
         let spec = CronSpec { job: Arc::new(without_new_files(&cron.job, plan)), ..cron.clone() };
-        if let Some(Err(refusal)) = preview(client, Request::SetCron(Arc::new(spec)), plan).await? {
+        if let Some(Err(refusal)) = preview(client, Request::SetCron(Arc::new(spec)), plan).await?
+            && !is_left_to_excess(&refusal, plan)
+        {
             effects.insert(cron.name.clone(), Err(refusal.to_string()));
         }
     }
     // Each may fit by itself, and not all of them.
-    if frees_nothing && let Some(Excess { service, breaches }) = Quotas::read(client).await?.excess(plan, &[])
-    {
-        let breaches: Vec<String> = breaches.iter().map(ToString::to_string).collect();
-        effects.entry(service).or_insert(Err(breaches.join("; ")));
+    let quotas = Quotas::read(client).await?;
+    if let Some(excess) = quotas.excess(plan, present, &[]) {
+        let surplus: Vec<&Service> =
+            plan.surplus.services.iter().filter_map(|it| present.service(it)).collect();
+        let unless =
+            if quotas.excess(plan, present, &surplus).is_none() { ", unless with --prune" } else { "" };
+        effects.retain(|name, effect| *name != excess.name || effect.is_err());
+        effects.entry(excess.name.clone()).or_insert(Err(excess.why() + unless));
     }
     Ok(effects)
 }
@@ -219,6 +257,24 @@ fn stays(refusal: &Failure, lacks_quota: bool) -> bool {
         Some(ErrorCode::Denied) => lacks_quota || !is_of_quotas(refusal),
         _ => refusal.problems.iter().any(|problem| ["image", "mode", "ports"].contains(&&*problem.path)),
     }
+}
+
+/// Whether a refusal is for a port or volume of a service that no deployment of the stack changes.
+async fn is_for_outsider(client: &Client, refusal: &Failure, spec: &ServiceSpec, present: &Present) -> bool {
+    if !matches!(refusal.api, Some(ErrorCode::Conflict | ErrorCode::Invalid)) {
+        return false;
+    }
+    let mut others = service::rows(client).await.unwrap_or_default().into_iter().map(|row| row.service);
+    others.any(|Service { spec: other, removing, job, .. }| {
+        let may_end = removing || job.is_some() || present.service(&other.name).is_some();
+        !may_end && competes(&other, spec) && refusal.names(&other.name)
+    })
+}
+
+/// Whether only quotas are against a change, and other changes of the plan may make room.
+fn is_left_to_excess(refusal: &Failure, plan: &Plan) -> bool {
+    let changes = changing(plan).count() + plan.crons.len() + plan.surplus.services.len();
+    refusal.api == Some(ErrorCode::Denied) && is_of_quotas(refusal) && changes > 1
 }
 
 /// Whether nothing but quotas stands against a change.

@@ -88,13 +88,9 @@ pub(super) async fn run(
     let mut targets = Vec::new();
     let (mut changed, mut given_up) = (Vec::new(), Vec::new());
     no_job_runs_ahead(&client, &plan, &present, None).await?;
-    // Crons come last, where nothing is taken back for them.
-    for (cron, _) in &plan.crons {
-        let _: Preview =
-            client.ask(Request::Preview(Box::new(Request::SetCron(cron.clone().into())))).await?;
-    }
+    no_job_is_cut(&client, &plan, &present).await?;
     // What only gives up replicas leaves room and quota for the others.
-    plan.services.sort_by_key(|service| !shrinks(service, &present));
+    plan.services.sort_by_key(|service| !service.shrinks(&present));
     if present.services.is_empty() {
         plan.services.sort_by_cached_key(|service| turn_for_volumes(&service.spec, stack));
     }
@@ -111,10 +107,10 @@ pub(super) async fn run(
         || present.services.iter().filter(|old| prune && plan.surplus.services.contains(&old.spec.name));
     let (quotas, mut going) =
         (Quotas::read(&client).await?, surplus().filter(is_in_the_way).collect::<Vec<_>>());
-    if quotas.excess(&plan, &going).is_some() {
+    if quotas.excess(&plan, &present, &going).is_some() {
         going = surplus().collect();
     }
-    ask_ahead(&client, &plan, &present, quotas.excess(&plan, &going)).await?;
+    ask_ahead(&client, &plan, &present, quotas.excess(&plan, &present, &going)).await?;
     for old in going {
         let name = &old.spec.name;
         plan.surplus.services.retain(|other| other != name);
@@ -413,14 +409,6 @@ fn turn_for_volumes(spec: &ServiceSpec, stack: &Stack) -> impl Ord + use<> {
     (turn.is_none(), turn)
 }
 
-/// Whether a service keeps its template and gets fewer replicas.
-fn shrinks(service: &ServicePlan, present: &Present) -> bool {
-    let known = present.service(&service.name).filter(|known| known.spec.template == service.spec.template);
-    let modes =
-        known.filter(|_| service.change == Change::Update).map(|known| (known.spec.mode, service.spec.mode));
-    matches!(modes, Some((Mode::Replicated(old), Mode::Replicated(new))) if new < old)
-}
-
 /// Whether the service `giver` stops writing to a volume that `taker` is to have for itself.
 fn gives_volume(giver: &str, taker: &ServicePlan, plan: &Plan, present: &Present) -> bool {
     let (Some(old), Some(new)) = (present.service(giver), plan.services.iter().find(|it| it.name == giver))
@@ -468,7 +456,7 @@ fn with_what_is_left(mut failure: Failure, plan: &Plan, prune: bool) -> Failure 
 }
 
 /// Whether two services cannot be there at once, for a volume with one writer or a published port.
-fn competes(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+pub(super) fn competes(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let [own, others] = [one, other].map(|spec| &spec.template.container);
     let excludes = |one: &ContainerSpec, other: &ContainerSpec| {
         one.mounts.iter().filter_map(Mount::exclusive_volume).any(|volume| other.writes_volume(volume))

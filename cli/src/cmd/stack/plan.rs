@@ -13,7 +13,7 @@ use model::{
     job::JobState,
     network::NetworkSpec,
     request::{ErrorCode, ItemView},
-    service::{Service, ServiceSpec},
+    service::{Mode, Service, ServiceSpec},
     stack::{DEPLOYED, DIGEST, REMOVED},
 };
 use serde::Serialize;
@@ -121,6 +121,16 @@ pub fn stamp(spec: &ServiceSpec) -> Option<u64> {
 /// Whether something with these labels belongs to a stack.
 pub fn is_of(stack: &str, labels: &BTreeMap<String, String>) -> bool {
     labels.get(NAMESPACE).is_some_and(|name| name == stack)
+}
+
+impl ServicePlan {
+    /// Whether a service keeps its template and gets fewer replicas.
+    pub fn shrinks(&self, present: &Present) -> bool {
+        let known = present.service(&self.name).filter(|known| known.spec.template == self.spec.template);
+        let modes =
+            known.filter(|_| self.change == Change::Update).map(|known| (known.spec.mode, self.spec.mode));
+        matches!(modes, Some((Mode::Replicated(old), Mode::Replicated(new))) if new < old)
+    }
 }
 
 impl Surplus {
