@@ -416,8 +416,8 @@ fn a_stack_changes_no_config_of_another() {
     assert_eq!((deploy("first", "one").code, deploy("second", "one").code), (0, 0));
     let said = deploy("second", "two");
     assert!(said.code == 2 && said.err.contains("not of this stack"), "{said:?}");
-    let said = ctl.say(&["stack", "diff", "-c", file.to_str().expect("text"), "second"]);
-    assert!(said.err.contains("not of this stack"), "{said:?}");
+    let said = ctl.say(&["stack", "diff", "--exit-code", "-c", file.to_str().expect("text"), "second"]);
+    assert!(said.code == 1 && said.out.contains("would be refused: there is a config site"), "{said:?}");
     assert_eq!(deploy("first", "two").code, 0);
 }
 

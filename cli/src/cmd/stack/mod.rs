@@ -331,7 +331,7 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     }
     let plan = Plan::new(stack, &present, 0);
     let effects = admit::effects(&client, &plan, &present).await?;
-    let frozen = match migrations::no_job_runs_ahead(&client, &plan, &present, None).await {
+    let mut refused = match migrations::no_job_runs_ahead(&client, &plan, &present, None).await {
         Err(refusal) if refusal.api == Some(ErrorCode::Frozen) => Some(refusal.to_string()),
         other => other.map(|()| None)?,
     };
@@ -347,19 +347,23 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
                 values.push(what);
             }
             Ok(_) => {}
-            Err(refusal) if refusal.api.is_some() => output::note(format!(
-                "{what} is not compared: {}",
-                present.explain(&stack.name, file, refusal)
-            )),
+            Err(refusal) if refusal.api == Some(ErrorCode::Invalid) => {
+                refused = Some(present.explain(&stack.name, file, refusal).to_string());
+                others.insert(what.clone(), Vec::new());
+                values.push(what);
+            }
+            Err(refusal) if refusal.api.is_some() => {
+                output::note(format!("{what} is not compared: {refusal}"))
+            }
             Err(failure) => return Err(failure),
         }
     }
     let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
     let told = serde_json::json!({
         "changes": changes, "services": plan.services, "crons": plan.crons, "values": values, "effects": effects, "surplus": plan.surplus,
-        "refusal": frozen, "others": others,
+        "refusal": refused, "others": others,
     });
-    let last = frozen.map(|why| format!("\nthe deployment would be refused: {why}")).unwrap_or_default();
+    let last = refused.map(|why| format!("\nthe deployment would be refused: {why}")).unwrap_or_default();
     session.print(&told, || format!("{}{last}", planned(stack, &plan, &others, &effects)));
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
 }
