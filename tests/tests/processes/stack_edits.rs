@@ -690,3 +690,14 @@ fn diff_and_deploy_agree_on_quotas_and_count_crons() {
     ends(run(&["diff"], &[&a1, cron]), 0, "unless with --prune");
     ends(run(&["deploy", "--detach", "--prune"], &[&a1, cron]), 0, "");
 }
+
+#[test]
+fn a_stack_is_removed_from_those_that_depend_to_those_with_data() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let services = [("db", "volumes: ['data:/data']"), ("api", ""), ("web", "depends_on: [api]")];
+    ends(deploy(&cluster, &services, &[]), 0, "");
+    cluster.ctl().ok(&["stack", "rm", "s"]).expect("it is removed");
+    let events = cluster.ctl().ok(&["events", "--after", "0"]).expect("its events");
+    let last = ["s_web", "s_api", "s_db"].map(|name| events.rfind(name).expect("its removal"));
+    assert!(last.is_sorted(), "{events}");
+}
