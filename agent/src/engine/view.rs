@@ -53,6 +53,7 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
         anonymous_volumes: anonymous_volumes(inspected.mounts.unwrap_or_default()),
         cause: None,
         ms_after_signal: None,
+        ended_with_engine: false,
     })
 }
 
@@ -78,6 +79,7 @@ pub(super) fn of_listed(listed: ContainerSummary, status: ContainerStatus) -> Op
         anonymous_volumes: anonymous_volumes(listed.mounts.unwrap_or_default()),
         cause: None,
         ms_after_signal: None,
+        ended_with_engine: false,
     })
 }
 

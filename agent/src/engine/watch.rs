@@ -47,6 +47,8 @@ const GREETING: Duration = Duration::from_secs(20);
 const SLOW_GREETING: Duration = Duration::from_secs(120);
 /// To tell of events that are past.
 const PAST_EVENTS: Duration = Duration::from_secs(5);
+/// An engine keeps its last 256 events; with fewer it has forgotten none since its start.
+const EVENTS_KEPT: usize = 256;
 /// Containers looked at together.
 const LOOKS: usize = 4;
 /// So long the others wait for one that the engine has locked.
@@ -75,9 +77,11 @@ pub async fn watch(
 ) {
     let mut pause = PAUSE.0;
     let mut told = String::new();
+    let mut is_first = true;
     loop {
         let greeted = {
-            let mut greeting = pin!(async { all_listed(engine.greet(ours).await?, &known, &events).await });
+            let mut greeting =
+                pin!(async { all_listed(engine.greet(ours, is_first).await?, &known, &events).await });
             match timeout(GREETING, &mut greeting).await {
                 // An engine that is merely slow would never get further if it had to begin again.
                 Err(_) if tell_down(late(), &mut told, &events).await => {
@@ -89,6 +93,7 @@ pub async fn watch(
         let broken = match greeted {
             Ok(Ok(greeting)) => {
                 told.clear();
+                is_first = false;
                 known = greeting.containers.iter().map(|container| container.id.clone()).collect();
                 let began = Instant::now();
                 let (broken, ..) = tokio::join!(
@@ -173,7 +178,7 @@ struct Told {
 }
 
 impl Engine {
-    async fn greet(&self, ours: Ours) -> Result<Greeting, EngineError> {
+    async fn greet(&self, ours: Ours, is_first: bool) -> Result<Greeting, EngineError> {
         let using = |error| sorted(Doing::Use, &error);
         let client = self.renegotiate().await.map_err(using)?;
         let version = client.version().await.map_err(using)?;
@@ -200,6 +205,9 @@ impl Engine {
         let mut meanwhile = Vec::new();
         let listing = self.list(&client, ours).and_then(|mut containers| async {
             note_signals(&client, &info, ours, &mut containers).await;
+            if is_first && info.live_restore_enabled != Some(true) {
+                let _ = timeout(PAST_EVENTS, note_ends_with_engine(&client, &mut containers)).await;
+            }
             Ok(containers)
         });
         let mut listing = pin!(listing);
@@ -352,8 +360,6 @@ fn time_of(info: &SystemInfo) -> Option<String> {
 /// follows a killed one stops all containers before it listens, and only its events tell of that
 /// (`findings/docker-stops-containers-before-it-listens.sh`).
 async fn note_signals(client: &Docker, info: &SystemInfo, ours: Ours, containers: &mut [ContainerView]) {
-    let ended_well =
-        |it: &ContainerView| matches!(&it.status, ContainerStatus::Ended { exit, .. } if exit.code == 0);
     let Some(now) = time_of(info).filter(|_| containers.iter().any(ended_well)) else { return };
     let mut filters = ours.filters();
     filters.insert("event".to_owned(), vec!["kill".to_owned(), "die".to_owned()]);
@@ -369,6 +375,26 @@ async fn note_signals(client: &Docker, info: &SystemInfo, ours: Ours, containers
         let after = last("kill").zip(last("die")).map(|(signal, end)| (end - signal).max(0) / 1_000_000);
         container.ms_after_signal = after.and_then(|after| after.try_into().ok());
     }
+}
+
+/// Finds out which containers ended with 0 before this engine began. A machine that is shut down
+/// stops the agent first, so nobody has seen whether the engine told them to end.
+async fn note_ends_with_engine(client: &Docker, containers: &mut [ContainerView]) -> Option<()> {
+    containers.iter().find(|it| ended_well(it))?;
+    // Asked anew: one may have ended during the list.
+    let now = time_of(&client.info().await.ok()?)?;
+    let options = EventsOptionsBuilder::new().since("1").until(&now).build();
+    let past: Vec<EventMessage> = client.events(Some(options)).try_collect().await.ok()?;
+    let is_known =
+        |id: &String| past.iter().any(|it| it.actor.as_ref().is_some_and(|it| it.id.as_ref() == Some(id)));
+    for container in containers.iter_mut().filter(|it| ended_well(it)) {
+        container.ended_with_engine = past.len() < EVENTS_KEPT && !is_known(&container.id);
+    }
+    Some(())
+}
+
+fn ended_well(container: &ContainerView) -> bool {
+    matches!(&container.status, ContainerStatus::Ended { exit, .. } if exit.code == 0)
 }
 
 /// Tells the agent everything until the stream breaks; answers why it did.

@@ -33,6 +33,8 @@ pub(crate) struct Container {
     pub out_of_memory: Option<Instant>,
     /// When the engine last sent it a signal.
     pub signalled: Option<Instant>,
+    /// See [`ContainerView::ended_with_engine`](crate::engine::ContainerView::ended_with_engine).
+    pub ended_with_engine: bool,
     /// What its log names as the cause of its end, or of why it is not well.
     pub cause: Option<Cause>,
     /// That was read after its process had ended, which the next event tells.
@@ -95,6 +97,7 @@ impl Container {
             check: String::new(),
             out_of_memory: None,
             signalled: None,
+            ended_with_engine: false,
             cause: None,
             is_ending: false,
             stopped_for: String::new(),

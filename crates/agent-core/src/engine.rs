@@ -165,6 +165,9 @@ pub struct ContainerView {
     /// Milliseconds that it ran on after the engine's last signal. Only in a list, of one that has
     /// ended with 0, and while the engine remembers it.
     pub ms_after_signal: Option<u32>,
+    /// It has ended with 0 while no agent ran, under an engine that has ended since and may have
+    /// stopped it. Only in an agent's first list.
+    pub ended_with_engine: bool,
 }
 
 /// What a container's log names as the cause of an end, or of why it does not answer.

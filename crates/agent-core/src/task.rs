@@ -391,6 +391,7 @@ impl Task {
                     let end = container.ended_at(ran, away, context.now);
                     container.signalled = Some(Instant(end.0.saturating_sub(u64::from(after) * 1_000_000)));
                 }
+                container.ended_with_engine = view.ended_with_engine;
                 self.ended(&view.id.clone(), exit, ran, away, context);
             }
         }
@@ -529,6 +530,7 @@ impl Task {
         let is_unexplained =
             is_wanted && !exit.oom && !lacked_memory && named.as_ref().is_none_or(|it| it.error.is_none());
         let was_stopped = is_just_signalled && is_unexplained;
+        let was_cut = was_stopped || (container.ended_with_engine && is_unexplained);
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
@@ -537,8 +539,7 @@ impl Task {
         let killed = named.as_ref().is_some_and(|cause| cause.signal.is_some());
         // A job or a hook that ends with 0 when it is told to stop has not done its work.
         let is_replica = self.assignment.as_ref().is_some_and(|own| own.is_replica);
-        let failed =
-            unfit || exit.oom || exit.code != 0 || killed || interrupted || (was_stopped && !is_replica);
+        let failed = unfit || exit.oom || exit.code != 0 || killed || interrupted || (was_cut && !is_replica);
         // The next lease may have come while it was being stopped for want of one.
         let unleased = (exit.code == 137 || may_be_asked) && self.lacks_lease(context.now)
             || was_well && self.lease().is_some();

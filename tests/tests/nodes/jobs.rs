@@ -269,3 +269,23 @@ fn run_prints_each_attempt_once_though_their_containers_are_removed_meanwhile() 
     assert_eq!((ran.code, ran.out.lines().count()), (7, 13), "{}", ran.all());
     assert!(!ran.err.contains("warning"), "{}", ran.err);
 }
+
+#[test]
+fn a_job_that_a_reboot_ends_with_0_has_failed_and_one_that_ends_without_its_agent_is_complete() {
+    let Some(site) = Site::start("a job and a reboot") else { return };
+    let (agent, engine) = (site.cluster.node(0).agent(), site.host().engine());
+    for (job, reboots, code) in [("done", false, 0), ("cut", true, 1)] {
+        site.ok(&["job", "create", "--detach", "--name", job, "--retries", "0", MIMIC_1]);
+        let serves = || site.running(job).pop().filter(|container| site.get(container, "/version").is_ok());
+        let container = site.cluster.ask("it to run", PATIENCE, serves).expect("running");
+        agent.stop().expect("stopped");
+        match reboots {
+            true => engine.restart().expect("restarted"),
+            false => site.complete(&container),
+        }
+        assert_eq!(engine.inspect(&container.id, "{{.State.ExitCode}}").expect("it is there"), "0");
+        agent.start().expect("started");
+        let said = site.say(&["job", "wait", job]);
+        assert_eq!(said.code, code, "{}", said.all());
+    }
+}

@@ -191,5 +191,6 @@ fn view(container: &Container, now: Instant) -> ContainerView {
         anonymous_volumes: Box::default(),
         cause: container.cause.clone().map(Box::new),
         ms_after_signal: container.ms_after_signal,
+        ended_with_engine: false,
     }
 }

@@ -157,6 +157,7 @@ impl Engine {
             anonymous_volumes: Box::default(),
             cause: None,
             ms_after_signal: None,
+            ended_with_engine: false,
         }))
     }
 }

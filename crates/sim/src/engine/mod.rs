@@ -238,6 +238,7 @@ impl Container {
             anonymous_volumes: Box::default(),
             cause: None,
             ms_after_signal: None,
+            ended_with_engine: false,
         })
     }
 }
