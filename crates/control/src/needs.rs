@@ -32,6 +32,11 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
         let why = match store.service_by_name(name) {
             None => "which does not exist",
             Some(needed) if needed.job.as_ref().is_some_and(|job| job.state == JobState::Failed) => {
+                // Replicas of this release go on running all the same, so lost ones are replaced.
+                let has_run = |task: &Task| store.is_current(task) && !task.observed.container.is_empty();
+                if service.job.is_none() && store.replicas_of_service(service.id).any(has_run) {
+                    return None;
+                }
                 "a job that has failed"
             }
             Some(needed) if needed.job.is_some() && since(store, needed, healthy_since).is_none() => {

@@ -162,7 +162,7 @@ fn end(
     if let Some(needed) = order::awaited(pass.store, service).filter(|it| order::has_gone_back(service, it)) {
         let message = format!(
             "it has not run, since service {} went back from the release that it came with; what needs it \
-             starts no replica until the stack is deployed again",
+             starts no new release until the stack is deployed again",
             needed.spec.name
         );
         return Some((JobState::Failed, message));
