@@ -135,7 +135,7 @@ async fn attached(
     let done = wait::job(client, id, index, true, &mut progress);
     let style = match session.global.json {
         true => logs::Style::Json,
-        false if is_alone(spec) => logs::Style::Bare,
+        false if is_alone(spec) => logs::Style::Exact,
         false => logs::Style::Prefixed,
     };
     let all = logs::until(client, id, index, style, done);

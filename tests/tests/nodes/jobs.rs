@@ -289,3 +289,10 @@ fn a_job_that_a_reboot_ends_with_0_has_failed_and_one_that_ends_without_its_agen
         assert_eq!(said.code, code, "{}", said.all());
     }
 }
+
+#[test]
+fn run_gives_a_pipe_the_line_ends_that_were_written() {
+    let Some(site) = Site::start("the bytes of a run") else { return };
+    let ran = site.cluster.ctl().command(&["run", MIMIC_1, "work", "0", "0", "a,b\r\nend"]).output();
+    assert_eq!(ran.expect("orchctl starts").stdout, b"a,b\r\nend\n");
+}

@@ -20,6 +20,8 @@ pub enum Style {
     Prefixed,
     /// The line alone.
     Bare,
+    /// As `Bare`, of one container at a time: a file or a pipe gets its bytes as they are.
+    Exact,
     /// One JSON document per line.
     Json,
 }
@@ -73,6 +75,9 @@ impl Printer {
 
     /// Prints the lines that these bytes complete.
     pub fn data(&mut self, source: &LogSource, stderr: bool, bytes: &[u8]) {
+        if self.style == Style::Exact && !stderr && !io::stdout().is_terminal() {
+            return output::raw(bytes);
+        }
         let task = source.task.to_string();
         for line in self.lines(source, stderr, bytes) {
             self.emit(&task, source, stderr, &line);
@@ -142,7 +147,7 @@ impl Printer {
     fn format(&self, whose: &Whose<'_>, stderr: bool, line: &[u8]) -> Vec<u8> {
         let Whose { task, label, node, release } = whose;
         match self.style {
-            Style::Bare => line.to_vec(),
+            Style::Bare | Style::Exact => line.to_vec(),
             Style::Prefixed => {
                 let mut text =
                     format!("{:<width$} | ", format!("{label}@{node}"), width = self.width).into_bytes();
