@@ -127,7 +127,7 @@ fn a_stack_is_deployed_changed_broken_taken_back_and_removed() {
 /// A migration, and a service that stops its replica before the next one starts.
 const MIGRATED: &str = r#"
 services:
-  migrate: { image: "orch/mimic:1", command: "work 10 ${CODE} migration-${VERSION}", configs: [script] }
+  migrate: { image: "orch/mimic:1", command: "work ${MS:-10} ${CODE} migration-${VERSION}", configs: [script] }
   web:
     image: ${IMAGE}
     environment: { VERSION: "${VERSION}" }
@@ -189,6 +189,16 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     site.ok(&["job", "wait", "app_migrate"]);
     site.whole("app_web", 1);
     assert!(ends(2, &[("INTERNAL", "true")]).contains("cannot change to internal"));
+
+    // A migration is not stopped midway.
+    let args = ["stack", "deploy", "--detach", "-c", compose.to_str().expect("text"), "app"];
+    let slow = [("CODE", "0"), ("VERSION", "1"), ("IMAGE", MIMIC_1), ("MS", "600000")];
+    assert!(finish(site.cluster.ctl().command(&args).envs(slow)).expect("orchctl starts").status.success());
+    let runs = || site.ok(&["job", "ps", "app_migrate"]).contains("running");
+    wait::until_true("the migration", PATIENCE, runs).expect("it runs");
+    assert!(ends(5, &[]).contains("job app_migrate still runs"));
+    site.ok(&["job", "rm", "app_migrate"]);
+    ends(0, &[]);
 
     // What had failed for good before does not cut the next deployment short.
     let seeded = r#"services:

@@ -26,7 +26,7 @@ use super::{
     admit::{Quotas, ask_ahead},
     former::FormerConfigs,
     is_declared,
-    migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
+    migrations::{digests_before_jobs, no_job_is_cut, no_job_runs_ahead, with_image_of_start},
     note_as_deployed,
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags, services,

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use model::{
     request::{ApiError, ErrorCode, Preview, Request},
     service::{Service, ServiceSpec},
+    task::TaskState,
 };
 
 use super::plan::{Change, Plan, Present, ServicePlan};
-use crate::{client::Client, exit::Failure, output, wait};
+use crate::{client::Client, cmd::item::if_there, exit::Failure, output, wait};
 
 /// A migration must not run days before the service that needs it gets its release.
 ///
@@ -42,6 +43,28 @@ pub(super) async fn no_job_runs_ahead(
                 job.name, service.name
             );
             return Err(ApiError::new(ErrorCode::Frozen, message).into());
+        }
+    }
+    Ok(())
+}
+
+/// A migration that is stopped midway may leave a schema that no release fits.
+///
+/// # Errors
+/// Exit 5 when the plan replaces a job that a service needs, and a container of it runs.
+pub(super) async fn no_job_is_cut(client: &Client, plan: &Plan, present: &Present) -> Result<(), Failure> {
+    for ServicePlan { name, .. } in plan.services.iter().filter(|job| job.change == Change::Again) {
+        let is_open = |known: &Service| known.job.as_ref().is_some_and(|job| !job.is_over());
+        if present.service(name).is_some_and(is_open)
+            && present.services.iter().any(|other| other.spec.needs.contains(name))
+            && let Some((view, _)) = if_there(wait::view(client, name.clone()).await)?
+            && view.tasks.iter().any(|task| task.is_active() && task.observed.state == TaskState::Running)
+        {
+            let message = format!(
+                "job {name} still runs, and this deployment would stop it midway: wait for it (orchctl job wait \
+                 {name}) or stop it (orchctl job rm {name}). No service of the stack was changed"
+            );
+            return Err(ApiError::new(ErrorCode::Conflict, message).into());
         }
     }
     Ok(())

@@ -415,7 +415,7 @@ fn planned(
             .map(|(file, _)| format!("+ {} {}", file.kind, file.name)),
     );
     for (what, others) in values {
-        let jobs = if what.starts_with("config") { ", and jobs run again" } else { "" };
+        let jobs = if what.starts_with("config") { ", and the jobs that do run again" } else { "" };
         lines.push(format!("~ {what}: another value; the replicas that mount it are replaced{jobs}"));
         if !others.is_empty() {
             let others = others.join(", ");
