@@ -52,8 +52,7 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
         addresses: addresses(networks),
         anonymous_volumes: anonymous_volumes(inspected.mounts.unwrap_or_default()),
         cause: None,
-        ms_after_signal: None,
-        ended_with_engine: false,
+        unseen_stop: None,
     })
 }
 
@@ -78,8 +77,7 @@ pub(super) fn of_listed(listed: ContainerSummary, status: ContainerStatus) -> Op
         addresses: Default::default(),
         anonymous_volumes: anonymous_volumes(listed.mounts.unwrap_or_default()),
         cause: None,
-        ms_after_signal: None,
-        ended_with_engine: false,
+        unseen_stop: None,
     })
 }
 

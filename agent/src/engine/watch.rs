@@ -13,7 +13,7 @@ use std::{
 use agent_core::{
     engine::{
         Cause, Change, ContainerChange, ContainerStatus, ContainerView, DISCONNECTED, EngineError,
-        EngineErrorKind,
+        EngineErrorKind, UnseenStop,
     },
     event::{EngineFacts, Event, Part},
 };
@@ -47,8 +47,6 @@ const GREETING: Duration = Duration::from_secs(20);
 const SLOW_GREETING: Duration = Duration::from_secs(120);
 /// To tell of events that are past.
 const PAST_EVENTS: Duration = Duration::from_secs(5);
-/// An engine keeps its last 256 events; with fewer it has forgotten none since its start.
-const EVENTS_KEPT: usize = 256;
 /// Containers looked at together.
 const LOOKS: usize = 4;
 /// So long the others wait for one that the engine has locked.
@@ -205,7 +203,7 @@ impl Engine {
         let mut meanwhile = Vec::new();
         let listing = self.list(&client, ours).and_then(|mut containers| async {
             note_signals(&client, &info, ours, &mut containers).await;
-            if is_first && info.live_restore_enabled != Some(true) {
+            if is_first {
                 let _ = timeout(PAST_EVENTS, note_ends_with_engine(&client, &mut containers)).await;
             }
             Ok(containers)
@@ -373,7 +371,7 @@ async fn note_signals(client: &Docker, info: &SystemInfo, ours: Ours, containers
         let last =
             |action| past.iter().filter(is_its).rfind(|it| it.action.as_deref() == Some(action))?.time_nano;
         let after = last("kill").zip(last("die")).map(|(signal, end)| (end - signal).max(0) / 1_000_000);
-        container.ms_after_signal = after.and_then(|after| after.try_into().ok());
+        container.unseen_stop = after.and_then(|after| after.try_into().ok()).map(UnseenStop::AfterSignal);
     }
 }
 
@@ -381,14 +379,14 @@ async fn note_signals(client: &Docker, info: &SystemInfo, ours: Ours, containers
 /// stops the agent first, so nobody has seen whether the engine told them to end.
 async fn note_ends_with_engine(client: &Docker, containers: &mut [ContainerView]) -> Option<()> {
     containers.iter().find(|it| ended_well(it))?;
-    // Asked anew: one may have ended during the list.
-    let now = time_of(&client.info().await.ok()?)?;
-    let options = EventsOptionsBuilder::new().since("1").until(&now).build();
-    let past: Vec<EventMessage> = client.events(Some(options)).try_collect().await.ok()?;
-    let is_known =
-        |id: &String| past.iter().any(|it| it.actor.as_ref().is_some_and(|it| it.id.as_ref() == Some(id)));
-    for container in containers.iter_mut().filter(|it| ended_well(it)) {
-        container.ended_with_engine = past.len() < EVENTS_KEPT && !is_known(&container.id);
+    // An engine tells no start time, but makes its default network anew when it starts without
+    // containers.
+    let time = |text: String| OffsetDateTime::parse(&text, &Rfc3339).ok();
+    let began = time(client.inspect_network("bridge", None).await.ok()?.created?)?;
+    for container in containers.iter_mut().filter(|it| ended_well(it) && it.unseen_stop.is_none()) {
+        let found = client.inspect_container(&container.id, None).await.ok();
+        let ended = found.and_then(|found| time(found.state?.finished_at?));
+        container.unseen_stop = ended.filter(|at| *at < began).map(|_| UnseenStop::WithEngine);
     }
     Some(())
 }

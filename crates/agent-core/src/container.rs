@@ -33,7 +33,7 @@ pub(crate) struct Container {
     pub out_of_memory: Option<Instant>,
     /// When the engine last sent it a signal.
     pub signalled: Option<Instant>,
-    /// See [`ContainerView::ended_with_engine`](crate::engine::ContainerView::ended_with_engine).
+    /// See [`UnseenStop::WithEngine`](crate::engine::UnseenStop::WithEngine).
     pub ended_with_engine: bool,
     /// What its log names as the cause of its end, or of why it is not well.
     pub cause: Option<Cause>,

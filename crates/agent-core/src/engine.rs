@@ -162,12 +162,18 @@ pub struct ContainerView {
     pub anonymous_volumes: Box<str>,
     /// What its log names as the cause, where it ended or was looked at.
     pub cause: Option<Box<Cause>>,
-    /// Milliseconds that it ran on after the engine's last signal. Only in a list, of one that has
-    /// ended with 0, and while the engine remembers it.
-    pub ms_after_signal: Option<u32>,
-    /// It has ended with 0 while no agent ran, under an engine that has ended since and may have
-    /// stopped it. Only in an agent's first list.
-    pub ended_with_engine: bool,
+    /// Only in a list, of one that has ended with 0.
+    pub unseen_stop: Option<UnseenStop>,
+}
+
+/// Why a container that has ended with 0 may have been stopped while no agent watched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnseenStop {
+    /// It ran on for so many milliseconds after the engine's last signal, as long as the engine
+    /// remembers that.
+    AfterSignal(u32),
+    /// It ended before this engine began. Only in an agent's first list.
+    WithEngine,
 }
 
 /// What a container's log names as the cause of an end, or of why it does not answer.

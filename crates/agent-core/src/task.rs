@@ -21,7 +21,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::{
     container::{Container, Phase},
-    engine::{Cause, ContainerStatus, ContainerView},
+    engine::{Cause, ContainerStatus, ContainerView, UnseenStop},
     exit,
     prepare::Prepare,
     restart::{self, End, History, Verdict},
@@ -387,11 +387,11 @@ impl Task {
             }
             ContainerStatus::Ended { exit, ran } => {
                 let (exit, ran) = (exit.clone(), *ran);
-                if let Some(after) = view.ms_after_signal {
+                if let Some(UnseenStop::AfterSignal(after)) = view.unseen_stop {
                     let end = container.ended_at(ran, away, context.now);
                     container.signalled = Some(Instant(end.0.saturating_sub(u64::from(after) * 1_000_000)));
                 }
-                container.ended_with_engine = view.ended_with_engine;
+                container.ended_with_engine = view.unseen_stop == Some(UnseenStop::WithEngine);
                 self.ended(&view.id.clone(), exit, ran, away, context);
             }
         }
@@ -530,7 +530,10 @@ impl Task {
         let is_unexplained =
             is_wanted && !exit.oom && !lacked_memory && named.as_ref().is_none_or(|it| it.error.is_none());
         let was_stopped = is_just_signalled && is_unexplained;
-        let was_cut = was_stopped || (container.ended_with_engine && is_unexplained);
+        // What runs once and is found ended after a reboot may not have done its work.
+        let runs_once = |own: &Assignment| !own.is_replica || own.restart.condition == RestartCondition::None;
+        let was_cut =
+            container.ended_with_engine && is_unexplained && self.assignment.as_ref().is_some_and(runs_once);
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
@@ -539,7 +542,13 @@ impl Task {
         let killed = named.as_ref().is_some_and(|cause| cause.signal.is_some());
         // A job or a hook that ends with 0 when it is told to stop has not done its work.
         let is_replica = self.assignment.as_ref().is_some_and(|own| own.is_replica);
-        let failed = unfit || exit.oom || exit.code != 0 || killed || interrupted || (was_cut && !is_replica);
+        let failed = unfit
+            || exit.oom
+            || exit.code != 0
+            || killed
+            || interrupted
+            || was_cut
+            || (was_stopped && !is_replica);
         // The next lease may have come while it was being stopped for want of one.
         let unleased = (exit.code == 137 || may_be_asked) && self.lacks_lease(context.now)
             || was_well && self.lease().is_some();

@@ -274,6 +274,7 @@ fn run_prints_each_attempt_once_though_their_containers_are_removed_meanwhile() 
 fn a_job_that_a_reboot_ends_with_0_has_failed_and_one_that_ends_without_its_agent_is_complete() {
     let Some(site) = Site::start("a job and a reboot") else { return };
     let (agent, engine) = (site.cluster.node(0).agent(), site.host().engine());
+    site.create("seed", 1, &["--restart-condition", "none", MIMIC_1]);
     for (job, reboots, code) in [("done", false, 0), ("cut", true, 1)] {
         site.ok(&["job", "create", "--detach", "--name", job, "--retries", "0", MIMIC_1]);
         let serves = || site.running(job).pop().filter(|container| site.get(container, "/version").is_ok());
@@ -288,6 +289,8 @@ fn a_job_that_a_reboot_ends_with_0_has_failed_and_one_that_ends_without_its_agen
         let said = site.say(&["job", "wait", job]);
         assert_eq!(said.code, code, "{}", said.all());
     }
+    let is_told = || site.ok(&["why", "seed"]).contains("failed: exited with code 0 (often: its machine");
+    wait::until_true("the end of what runs once", PATIENCE, is_told).expect("it is told");
 }
 
 #[test]

@@ -190,7 +190,6 @@ fn view(container: &Container, now: Instant) -> ContainerView {
         addresses: vec![("bridge".to_owned(), std::net::Ipv4Addr::new(172, 17, 0, 2))],
         anonymous_volumes: Box::default(),
         cause: container.cause.clone().map(Box::new),
-        ms_after_signal: container.ms_after_signal,
-        ended_with_engine: false,
+        unseen_stop: container.ms_after_signal.map(agent_core::engine::UnseenStop::AfterSignal),
     }
 }

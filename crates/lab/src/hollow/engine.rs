@@ -156,8 +156,7 @@ impl Engine {
             addresses: Vec::new(),
             anonymous_volumes: Box::default(),
             cause: None,
-            ms_after_signal: None,
-            ended_with_engine: false,
+            unseen_stop: None,
         }))
     }
 }

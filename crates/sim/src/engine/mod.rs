@@ -237,8 +237,7 @@ impl Container {
             addresses: if self.is_live() { vec![("bridge".to_owned(), self.address)] } else { Vec::new() },
             anonymous_volumes: Box::default(),
             cause: None,
-            ms_after_signal: None,
-            ended_with_engine: false,
+            unseen_stop: None,
         })
     }
 }
