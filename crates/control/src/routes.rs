@@ -105,7 +105,9 @@ fn is_called(node: &Node, name: &str) -> bool {
 
 /// The host names that its slots have on whatever node, and no endpoint has.
 fn absent_hosts(store: &Store, service: &Service, endpoints: &[Endpoint]) -> Vec<String> {
-    let Some(declared) = &service.spec.template.container.hostname else { return Vec::new() };
+    // A job's slots end for good.
+    let declared = service.spec.template.container.hostname.as_ref().filter(|_| service.job.is_none());
+    let Some(declared) = declared else { return Vec::new() };
     let name = |number| {
         let [one, other] = [(1, "a"), (2, "b")].map(|(id, node_name)| {
             let (slot, task, node) = (Slot::Replica(number), TaskId(id), NodeId(id));

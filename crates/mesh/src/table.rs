@@ -173,6 +173,8 @@ pub struct Names {
     pub services: BTreeMap<String, Name>,
     /// The addresses of the replicas with each host name, all of the same service.
     pub hosts: BTreeMap<String, (ServiceId, Vec<Ipv4Addr>)>,
+    /// The stack of each host name without addresses. Only its services may stand in.
+    pub absent: BTreeMap<String, String>,
 }
 
 /// What a service's name means in a network.
@@ -600,12 +602,19 @@ impl Names {
         }
         for endpoint in route.endpoints.iter().filter(|endpoint| !endpoint.hostname.is_empty()) {
             let Some(address) = here(&endpoint.addresses) else { continue };
+            if self.absent.get(&endpoint.hostname) == Some(&route.stack) {
+                self.absent.remove(&endpoint.hostname);
+                self.hosts.remove(&endpoint.hostname);
+            }
             let (first, addresses) =
                 self.hosts.entry(endpoint.hostname.clone()).or_insert((route.service, Vec::new()));
             addresses.extend((*first == route.service).then_some(address));
         }
         for host in &route.absent_hosts {
-            self.hosts.entry(host.clone()).or_insert((route.service, Vec::new()));
+            self.hosts.entry(host.clone()).or_insert_with(|| {
+                self.absent.insert(host.clone(), route.stack.clone());
+                (route.service, Vec::new())
+            });
         }
         // A service's own name goes before what others call themselves.
         for (_, alias) in route.aliases.iter().filter(|(own, _)| *own == network) {

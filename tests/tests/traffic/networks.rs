@@ -95,11 +95,18 @@ fn a_replica_is_found_by_its_host_name_on_whatever_node() {
     site.ok(&["service", "update", "etcd", "--force", "--quiet"]);
     both().expect("their successors are found");
 
-    // While a replica has no place, a newer service with its host name does not stand in for it.
+    // While a replica has no place, another stack's with its host name does not stand in for it.
     site.ok(&["service", "update", "etcd", "--detach", "--replicas", "3", "--replicas-max-per-node", "1"]);
-    site.create("third", 1, &["--network", "shop", "--hostname", "etcd-3"]);
+    site.create(
+        "third",
+        1,
+        &["--network", "shop", "--hostname", "etcd-3", "--label", "com.docker.stack.namespace=dev"],
+    );
     told(&site, "client", &["resolve", "tasks.third"]);
     assert_eq!(inside(&site, "client", &["resolve", "etcd-3"]).unwrap_or_default(), "");
+    site.ok(&["service", "update", "third", "--quiet", "--label-rm", "com.docker.stack.namespace"]);
+    let is_found = || inside(&site, "client", &["resolve", "etcd-3"]).is_ok_and(|said| !said.is_empty());
+    wait::until_true("one of the same stack", PATIENCE, is_found).expect("it stands in");
 }
 
 /// Containers keep the MAC address of their name server for half a minute.
