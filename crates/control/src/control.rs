@@ -349,6 +349,14 @@ impl Control {
                 }
             }
         }
+        let mut changed = self.services.keys().chain(self.slots.iter().map(|(service, _)| service));
+        if !self.soft.kept_for_users.is_empty()
+            && changed.any(|id| store.service(*id).is_none_or(|it| it.removing))
+        {
+            for id in std::mem::take(&mut self.soft.kept_for_users) {
+                self.services.entry(id).or_default();
+            }
+        }
         // A deployment may still be arriving when one of its services has been taken back.
         let changed = self.services.keys().filter_map(|id| store.service(*id));
         let failed: Vec<_> = changed.filter_map(|service| failed.before(store, service)).collect();

@@ -64,6 +64,8 @@ pub(crate) struct Soft {
     pub(crate) needed: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services with a slot that waits for the home of its volumes, which their other users decide too.
     pub(crate) waiting_for_home: BTreeSet<ServiceId>,
+    /// Removed services that run on until other removed ones have stopped.
+    pub(crate) kept_for_users: BTreeSet<ServiceId>,
     /// Jobs that would fit but for claims of replicas, with the claims that they have met.
     pub(crate) behind: BTreeMap<ServiceId, Arc<Claims>>,
     /// The places that are kept for primaries, as the last pass found them.

@@ -1,14 +1,18 @@
 //! Trims history: ended tasks beyond a few per slot, removed services, tokens that admit nobody any more.
 
+use std::time::Duration;
+
 use model::{
     command::Decision,
     id::TokenId,
     node::NodeState,
     service::Service,
+    stack::NAMESPACE,
     task::{Task, TaskState},
+    time::ClusterTime,
 };
-
 use planted::Bug;
+use store::Store;
 
 use crate::{
     home, lease,
@@ -19,6 +23,8 @@ use crate::{
 
 /// Ended tasks kept per slot: enough to see why a slot moved, bounded under a crash loop.
 pub(crate) const MAX_ENDED_PER_SLOT: usize = 5;
+/// So long at most a removed service runs on for those of its stack that stop before it.
+const KEPT_FOR_USERS: Duration = Duration::from_secs(300);
 
 /// Forgets the oldest ended tasks of a slot, but `kept` and the one that tells its home.
 pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
@@ -54,7 +60,7 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
 
 /// Stops and forgets the tasks of a removed service, then the service. Returns whether the plan was full before the end.
 pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
-    let mut tasks = 0;
+    let (mut tasks, mut is_used) = (0, None);
     for task in pass.store.tasks_of_service(service.id) {
         if pass.is_full() {
             return true;
@@ -64,7 +70,13 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
         let is_given_up = task.observed.state == TaskState::Lost && node_of(pass.store, task).is_some();
         let lease_ends = lease::ends(pass.store, service, task, pass.began).filter(|_| !is_given_up);
         if task.desired.has_container() && !task.observed.state.is_terminal() {
-            pass.stop(task, "the service was removed");
+            if task.observed.state == TaskState::Running
+                && *is_used.get_or_insert_with(|| is_still_used(pass.store, service, pass.now))
+            {
+                pass.wake(service.updated + KEPT_FOR_USERS, Key::Service(service.id));
+            } else {
+                pass.stop(task, "the service was removed");
+            }
         } else if let Some(until) = lease_ends.filter(|until| *until > pass.now) {
             // Its name stays taken, or a new service of that name would run beside the container.
             pass.wake(until, Key::Service(service.id));
@@ -81,7 +93,26 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
         pass.decisions.push(Decision::DropService { service: service.id, expected: service.generation });
     }
     pass.soft.forget_service(service.id);
+    pass.soft.kept_for_users.extend((is_used == Some(true)).then_some(service.id));
     false
+}
+
+/// Whether a removed service of its stack still runs that may use it: one that needs it, or, if it
+/// has a volume, one that has none and that nothing needs. What a container writes while it stops
+/// is to reach its own database, whose name may afterwards mean that of another stack.
+fn is_still_used(store: &Store, service: &Service, now: ClusterTime) -> bool {
+    let stack = service.spec.labels.get(NAMESPACE);
+    if stack.is_none() || now >= service.updated + KEPT_FOR_USERS {
+        return false;
+    }
+    let removed = || store.services().filter(|it| it.removing && it.spec.labels.get(NAMESPACE) == stack);
+    let has_volume = |it: &Service| it.spec.template.container.volume_names().next().is_some();
+    let needs = |one: &Service, other: &Service| one.spec.needs.contains(&other.spec.name);
+    let runs = |it: &&Service| store.tasks_of_service(it.id).any(Task::may_have_container);
+    removed().filter(runs).any(|other| {
+        needs(other, service)
+            || (has_volume(service) && !has_volume(other) && !removed().any(|it| needs(it, other)))
+    })
 }
 
 /// Forgets a token that is used up or has expired.

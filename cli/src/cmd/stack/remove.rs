@@ -32,9 +32,8 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
     // A first deployment that was refused leaves only these.
     let has_more = items.clone().next().is_some() || present.networks_of(stack).next().is_some();
     let rows = if has_more && present.services.is_empty() { rows.unwrap_or_default() } else { rows? };
-    let mut left: Vec<Service> = rows.into_iter().map(|row| row.service).collect();
     let all = Surplus {
-        services: left.iter().map(|service| service.spec.name.clone()).collect(),
+        services: users_first(rows.into_iter().map(|row| row.service).collect()),
         crons: present.crons.iter().map(|cron| cron.name.clone()).collect(),
         networks: own.collect(),
         items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
@@ -47,23 +46,21 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
             });
         }
     }
-    let in_part = |it: Failure| Failure { message: format!("{it}; stack {stack} is removed in part"), ..it };
     let remove = async |(_, request): (String, Request)| match client.change(request).await {
         // Somebody else may remove the stack too.
-        Err(failure) if failure.api != Some(ErrorCode::NotFound) => Err(in_part(failure)),
+        Err(failure) if failure.api != Some(ErrorCode::NotFound) => {
+            Err(Failure { message: format!("{failure}; stack {stack} is removed in part"), ..failure })
+        }
         _ => Ok(()),
     };
-    while !left.is_empty() {
-        let next = next_to_go(&left);
-        left.retain(|service| !next.contains(&service.spec.name));
-        remove_services(client, &next).await.map_err(in_part)?;
-        // A deployment during that wait has found the rest there, and counts on it.
-        let is_new = |now: &Service| !now.removing && left.iter().all(|known| known.id != now.id);
-        if super::present(client, stack).await?.services.iter().any(is_new) {
-            let message =
-                format!("stack {stack} was deployed again while its services stopped; the rest of it stays");
-            return Err(ApiError::new(ErrorCode::Conflict, message).into());
-        }
+    remove_services(client, &all.services).await?;
+    // A deployment during that wait has found the rest there, and counts on it.
+    if super::present(client, stack).await?.services.iter().any(|it| !it.removing) {
+        let message = format!(
+            "stack {stack} was deployed again while its services stopped; its crons, networks, secrets \
+             and configs stay"
+        );
+        return Err(ApiError::new(ErrorCode::Conflict, message).into());
     }
     let mut removals = removals(&all);
     for cron in removals.by_ref().take(all.crons.len()) {
@@ -86,14 +83,18 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
     failures.into_result()
 }
 
-/// The names of the services that go next: those that no other needs, and of them first those
-/// without a volume. What a container writes while it stops is to reach its own database, whose
-/// name may afterwards mean that of another stack.
-fn next_to_go(left: &[Service]) -> Vec<String> {
-    let turn = |Service { spec, .. }: &Service| {
-        let is_needed = left.iter().any(|other| other.spec.needs.contains(&spec.name));
-        (is_needed, spec.template.container.volume_names().next().is_some())
-    };
-    let first = left.iter().map(turn).min();
-    left.iter().filter(|service| Some(turn(service)) == first).map(|it| it.spec.name.clone()).collect()
+/// Their names, each after those that need it, and otherwise those with a volume last. The managers
+/// let a removed service run on only for those that were removed before it.
+fn users_first(mut left: Vec<Service>) -> Vec<String> {
+    let mut names = Vec::new();
+    while !left.is_empty() {
+        let turn = |Service { spec, .. }: &Service| {
+            let is_needed = left.iter().any(|other| other.spec.needs.contains(&spec.name));
+            (is_needed, spec.template.container.volume_names().next().is_some())
+        };
+        let first = left.iter().map(turn).min();
+        names.extend(left.iter().filter(|it| Some(turn(it)) == first).map(|it| it.spec.name.clone()));
+        left.retain(|service| !names.contains(&service.spec.name));
+    }
+    names
 }
