@@ -682,6 +682,9 @@ fn diff_and_deploy_agree_on_quotas_and_count_crons() {
     });
     let (deploy, cron) = (["deploy", "--detach"], "c: { image: 'app:1', x-orch: { schedule: '0 3 1 1 *' } }");
     ends(run(&deploy, &[&a1, &b1, cron]), 4, "no service of the stack was changed");
+    ctl.ok(&["job", "create", "--detach", "--name", "s-job", "app:1"]).expect("a job");
+    ends(run(&deploy, &[&a1, cron]), 4, "no service of the stack was changed");
+    ctl.ok(&["job", "rm", "s-job"]).expect("it is removed");
     ends(run(&deploy, &[&a1, &b1]), 0, "");
     ends(run(&["diff"], &[&a3, &b3]), 0, "quota.replicas");
     ends(run(&deploy, &[&a1, &b3]), 0, "");

@@ -9,6 +9,7 @@ use model::{
     cluster::ObjectKind,
     cron::CronSpec,
     item::ItemKind,
+    job::JobStatus,
     obstacle::Obstacle,
     policy::{Breach, Policy, Quota, quota},
     request::{ApiError, ErrorCode, NodeView, Preview, Request},
@@ -48,9 +49,11 @@ impl Quotas {
         if policies.iter().all(|policy| policy.spec.quota == Quota::default()) {
             return Ok(Self::default());
         }
-        // Jobs end, so they are left to the managers: what is refused here would be refused there.
+        // A cron counts for its runs.
+        let counts = |job: &JobStatus| !job.is_over() && job.cron.is_none();
         let services = service::rows(client).await?.into_iter().map(|row| row.service);
-        let services = services.filter(|service| !service.removing && service.job.is_none());
+        let services =
+            services.filter(|service| !service.removing && service.job.as_ref().is_none_or(counts));
         let crons = cron::crons(client).await?.into_iter();
         let nodes: Vec<NodeView> = client.ask(Request::ListNodes).await?;
         Ok(Self {
