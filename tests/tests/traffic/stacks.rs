@@ -1,5 +1,8 @@
 //! Applications from their Compose files, on real engines.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
 use tests::{
     cluster::ctl::Said,
     command::finish,
@@ -196,9 +199,13 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     assert!(finish(site.cluster.ctl().command(&args).envs(slow)).expect("orchctl starts").status.success());
     let runs = || site.ok(&["job", "ps", "app_migrate"]).contains("running");
     wait::until_true("the migration", PATIENCE, runs).expect("it runs");
-    assert!(ends(5, &[]).contains("job app_migrate still runs"));
+    let mut next = site.cluster.ctl().command(&["stack", "deploy", "-c", args[4], "app"]);
+    let mut next = next.envs(slow).env("MS", "10").stderr(Stdio::piped()).spawn().expect("orchctl starts");
+    let mut said = BufReader::new(next.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    assert!(said.any(|line| line.contains("waiting for its end")) && runs());
     site.ok(&["job", "rm", "app_migrate"]);
-    ends(0, &[]);
+    let rest: Vec<String> = said.collect();
+    assert!(next.wait().expect("it ends").success(), "{rest:?}");
 
     // What had failed for good before does not cut the next deployment short.
     let seeded = r#"services:

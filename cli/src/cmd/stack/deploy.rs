@@ -26,7 +26,7 @@ use super::{
     admit::{Quotas, ask_ahead},
     former::FormerConfigs,
     is_declared,
-    migrations::{digests_before_jobs, no_job_is_cut, no_job_runs_ahead, with_image_of_start},
+    migrations::{await_replaced_jobs, digests_before_jobs, no_job_runs_ahead, with_image_of_start},
     note_as_deployed,
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags, services,
@@ -76,6 +76,9 @@ pub(super) async fn run(
     };
     // Only now it is known which values are new.
     let mut present = present_with_tags(&client, stack).await?;
+    if await_replaced_jobs(&client, &Plan::new(stack, &present, now), &present, flags.detach).await? {
+        present = present_with_tags(&client, stack).await?;
+    }
     are_newest(stack, &stored, &present)?;
     let mut plan = Plan::new(stack, &present, now);
     plan.note_removals(&present);
@@ -88,7 +91,6 @@ pub(super) async fn run(
     let mut targets = Vec::new();
     let (mut changed, mut given_up) = (Vec::new(), Vec::new());
     no_job_runs_ahead(&client, &plan, &present, None).await?;
-    no_job_is_cut(&client, &plan, &present).await?;
     // What only gives up replicas leaves room and quota for the others.
     plan.services.sort_by_key(|service| !service.shrinks(&present));
     if present.services.is_empty() {

@@ -9,7 +9,13 @@ use model::{
 };
 
 use super::plan::{Change, Plan, Present, ServicePlan};
-use crate::{client::Client, cmd::item::if_there, exit::Failure, output, wait};
+use crate::{
+    client::Client,
+    cmd::item::if_there,
+    exit::{Code, Failure},
+    output::{self, progress::Progress},
+    wait,
+};
 
 /// A migration must not run days before the service that needs it gets its release.
 ///
@@ -48,26 +54,45 @@ pub(super) async fn no_job_runs_ahead(
     Ok(())
 }
 
-/// A migration that is stopped midway may leave a schema that no release fits.
+/// Waits for the running jobs that the plan replaces and a service needs, and says whether there
+/// was one. A migration that is stopped midway may leave a schema that no release fits.
 ///
 /// # Errors
-/// Exit 5 when the plan replaces a job that a service needs, and a container of it runs.
-pub(super) async fn no_job_is_cut(client: &Client, plan: &Plan, present: &Present) -> Result<(), Failure> {
+/// Those of the wait; exit 5 in its place with `detach`.
+pub(super) async fn await_replaced_jobs(
+    client: &Client,
+    plan: &Plan,
+    present: &Present,
+    detach: bool,
+) -> Result<bool, Failure> {
+    let unchanged =
+        |it: Failure| Failure { message: format!("{it}\nno service of the stack was changed"), ..it };
+    let mut has_waited = false;
     for ServicePlan { name, .. } in plan.services.iter().filter(|job| job.change == Change::Again) {
         let is_open = |known: &Service| known.job.as_ref().is_some_and(|job| !job.is_over());
         if present.service(name).is_some_and(is_open)
             && present.services.iter().any(|other| other.spec.needs.contains(name))
-            && let Some((view, _)) = if_there(wait::view(client, name.clone()).await)?
+            && let Some((view, index)) = if_there(wait::view(client, name.clone()).await)?
             && view.tasks.iter().any(|task| task.is_active() && task.observed.state == TaskState::Running)
         {
-            let message = format!(
-                "job {name} still runs, and this deployment would stop it midway: wait for it (orchctl job wait \
-                 {name}) or stop it (orchctl job rm {name}). No service of the stack was changed"
-            );
-            return Err(ApiError::new(ErrorCode::Conflict, message).into());
+            let runs = format!("job {name} still runs; only orchctl job rm {name} stops it midway");
+            if detach {
+                return Err(unchanged(ApiError::new(ErrorCode::Conflict, runs).into()));
+            }
+            output::note(format!("{runs}; waiting for its end"));
+            let (id, mut progress) = (view.service.id, Progress::new(true));
+            let ended = wait::job(client, id, index, false, &mut progress);
+            // Its removal is an end too.
+            if let Err(failure) = wait::bounded(client, &format!("job {name}"), ended).await
+                && (failure.code != Code::ERROR
+                    || if_there(wait::view(client, id.to_string()).await)?.is_some())
+            {
+                return Err(unchanged(failure));
+            }
+            has_waited = true;
         }
     }
-    Ok(())
+    Ok(has_waited)
 }
 
 /// What the tags mean of services that are updated only when a job has ended, by their names.
