@@ -135,6 +135,8 @@ async fn attached(
     let done = wait::job(client, id, index, true, &mut progress);
     let style = match session.global.json {
         true => logs::Style::Json,
+        // A terminal has put a carriage return before each line end.
+        false if is_alone(spec) && spec.template.container.runtime.tty => logs::Style::Bare,
         false if is_alone(spec) => logs::Style::Exact,
         false => logs::Style::Prefixed,
     };
