@@ -657,13 +657,19 @@ fn a_renamed_volume_is_told_with_the_way_to_its_data() {
 }
 
 #[test]
-fn a_port_of_another_stack_is_refused_before_anything_changes() {
-    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+fn a_port_or_volume_of_another_stack_is_refused_before_anything_changes() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
     let other = ["service", "create", "--name", "other", "--replicas", "0", "--publish", "8080:80", "app:1"];
     cluster.ctl().ok(&other).expect("a service");
     ends(deploy(&cluster, &[("db", ""), ("web", "")], &[]), 0, "");
     let next = [("db", "init: true"), ("web", "ports: ['8080:80']")];
     ends(deploy(&cluster, &next, &[]), 5, "no service of the stack was changed");
+    let mount = "type=volume,src=s_data,dst=/data";
+    let writer = ["service", "create", "--detach", "--name", "writer", "--mount", mount, "app:1"];
+    cluster.ctl().ok(&writer).expect("a writer");
+    let next = [("db", "init: true"), ("web", "volumes: ['data:/data'], deploy: { replicas: 1 }")];
+    let said = deploy(&cluster, &next, &["--detach"]);
+    ends(said, 2, "no service of the stack was changed");
 }
 
 #[test]

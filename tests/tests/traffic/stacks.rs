@@ -199,6 +199,9 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     assert!(finish(site.cluster.ctl().command(&args).envs(slow)).expect("orchctl starts").status.success());
     let runs = || site.ok(&["job", "ps", "app_migrate"]).contains("running");
     wait::until_true("the migration", PATIENCE, runs).expect("it runs");
+    let detached = finish(site.cluster.ctl().command(&args).envs(slow).env("MS", "10"));
+    let detached = Said::from(detached.expect("orchctl starts"));
+    assert!(detached.code == 5 && detached.err.contains("app_migrate still runs"), "{detached:?}");
     let mut next = site.cluster.ctl().command(&["stack", "deploy", "-c", args[4], "app"]);
     let mut next = next.envs(slow).env("MS", "10").stderr(Stdio::piped()).spawn().expect("orchctl starts");
     let mut said = BufReader::new(next.stderr.take().expect("piped")).lines().map_while(Result::ok);

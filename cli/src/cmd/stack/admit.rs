@@ -203,8 +203,9 @@ pub(super) async fn effects(
             plan.surplus.services.iter().filter_map(|it| present.service(it)).collect();
         let unless =
             if quotas.excess(plan, present, &surplus).is_none() { ", unless with --prune" } else { "" };
-        effects.retain(|name, effect| *name != excess.name || effect.is_err());
-        effects.entry(excess.name.clone()).or_insert(Err(excess.why() + unless));
+        if effects.get(&excess.name).is_none_or(Result::is_ok) {
+            effects.insert(excess.name.clone(), Err(excess.why() + unless));
+        }
     }
     Ok(effects)
 }

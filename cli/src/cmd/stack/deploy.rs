@@ -76,11 +76,12 @@ pub(super) async fn run(
     };
     // Only now it is known which values are new.
     let mut present = present_with_tags(&client, stack).await?;
-    if await_replaced_jobs(&client, &Plan::new(stack, &present, now), &present, flags.detach).await? {
+    let mut plan = Plan::new(stack, &present, now);
+    if await_replaced_jobs(&client, &plan, &present, flags.detach).await? {
         present = present_with_tags(&client, stack).await?;
+        plan = Plan::new(stack, &present, now);
     }
     are_newest(stack, &stored, &present)?;
-    let mut plan = Plan::new(stack, &present, now);
     plan.note_removals(&present);
     present.unsettled.extend(restless(&client, &plan).await?);
     for cron in present.suspended(stack) {
