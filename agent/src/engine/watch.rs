@@ -377,18 +377,24 @@ async fn note_signals(client: &Docker, info: &SystemInfo, ours: Ours, containers
 
 /// Finds out which containers ended with 0 before this engine began. A machine that is shut down
 /// stops the agent first, so nobody has seen whether the engine told them to end.
-async fn note_ends_with_engine(client: &Docker, containers: &mut [ContainerView]) -> Option<()> {
-    containers.iter().find(|it| ended_well(it))?;
-    // An engine tells no start time, but makes its default network anew when it starts without
-    // containers.
-    let time = |text: String| OffsetDateTime::parse(&text, &Rfc3339).ok();
-    let began = time(client.inspect_network("bridge", None).await.ok()?.created?)?;
+async fn note_ends_with_engine(client: &Docker, containers: &mut [ContainerView]) {
+    if !containers.iter().any(ended_well) {
+        return;
+    }
+    let began = began(client).await;
     for container in containers.iter_mut().filter(|it| ended_well(it) && it.unseen_stop.is_none()) {
         let found = client.inspect_container(&container.id, None).await.ok();
-        let ended = found.and_then(|found| time(found.state?.finished_at?));
+        let ended = found.and_then(|found| view::moment(&found.state?.finished_at?));
         container.unseen_stop = ended.filter(|at| *at < began).map(|_| UnseenStop::WithEngine);
     }
-    Some(())
+}
+
+/// An engine tells no start time, but makes its default network anew when it starts without
+/// containers. One that has no such network is no older than the machine's last start.
+async fn began(client: &Docker) -> OffsetDateTime {
+    let network = client.inspect_network("bridge", None).await.ok();
+    let made = network.and_then(|network| view::moment(&network.created?));
+    made.unwrap_or_else(|| OffsetDateTime::now_utc() - crate::clock::since_boot())
 }
 
 fn ended_well(container: &ContainerView) -> bool {
@@ -518,4 +524,19 @@ fn health(word: &str) -> Health {
         "starting" => Some(HealthStatusEnum::STARTING),
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::scripted;
+
+    #[tokio::test]
+    async fn an_engine_without_a_default_network_has_begun_with_its_machine() {
+        let engine = scripted(|_| (404, serde_json::json!({ "message": "network bridge not found" })));
+        let began = began(&engine.renegotiate().await.unwrap()).await;
+        let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
+        let uptime: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
+        assert!(((OffsetDateTime::now_utc() - began).as_seconds_f64() - uptime).abs() < 10.0, "{began}");
+    }
 }
