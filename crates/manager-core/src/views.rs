@@ -1,7 +1,10 @@
 //! Answers made from the state: lists, single objects, the status, where logs come from. Those that
 //! read many tasks are in `listing`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use consensus::Role;
 use control::routes;
@@ -20,7 +23,12 @@ use model::{
     task::Task,
 };
 
-use crate::{Action, Manager, exec, seen::FEW, session::State};
+use crate::{
+    Action, Manager,
+    access::{Person, roles},
+    exec,
+    seen::FEW,
+};
 
 /// Log streams of one request: more cannot be read, and each is a stream of its own.
 pub(crate) const MAX_LOG_STREAMS: usize = 256;
@@ -241,8 +249,29 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         self.have_reconnected(tasks.iter().filter_map(|task| task.node))?;
-        let sources = tasks.into_iter().map(|task| self.log_source(&task, options)).collect();
+        let mut sources = Vec::new();
+        if options.replaced {
+            let once = LogOptions { follow: false, ..options.clone() };
+            let replaced = self.replaced_tasks(identity, of)?.into_iter().take(MAX_LOG_STREAMS - tasks.len());
+            sources.extend(replaced.map(|task| self.log_source(&task, &once)));
+        }
+        sources.extend(tasks.into_iter().map(|task| self.log_source(&task, options)));
         Ok(Response::LogPlan(sources))
+    }
+
+    /// The replaced tasks of a service whose lines `identity` can read now, the newest first.
+    fn replaced_tasks(&self, identity: &Identity, of: &str) -> Result<Vec<Task>, ApiError> {
+        let Ok(service) = self.store.resolve_service(of) else { return Ok(Vec::new()) };
+        let person = Person { store: &self.store, identity, roles: &roles(&self.store, identity)? };
+        let is_readable = |task: &&Task| {
+            let node = task.node.and_then(|node| self.store.node(node));
+            self.agent_of(task.node).is_some() && node.is_some_and(|node| person.searches(service, node))
+        };
+        let replaced = |task: &&Task| !task.desired.has_container() && task.observed.attempt > 0;
+        let tasks = self.store.tasks_of_service(service.id).filter(replaced).filter(is_readable);
+        let mut tasks: Vec<Task> = tasks.cloned().collect();
+        tasks.sort_by_key(|task| Reverse(task.since));
+        Ok(tasks)
     }
 
     /// Opens a stream at each agent concerned, which tells what its tasks use.
@@ -306,9 +335,7 @@ impl Manager {
     fn log_source(&mut self, task: &Task, options: &LogOptions) -> LogSource {
         let service = self.store.service(task.service).map(|service| service.spec.name.clone());
         let node = task.node.and_then(|node| self.store.node(node)).map(|node| node.facts.hostname.clone());
-        let open = task.node.and_then(|node| self.sessions.of_node(node));
-        let connection =
-            open.filter(|(_, session)| matches!(session.state, State::Open(_))).map(|(id, _)| id);
+        let connection = self.agent_of(task.node).map(|(connection, _)| connection);
         let stream = connection.map(|connection| {
             let stream = self.next_id();
             let message = ManagerMessage::OpenLogs { stream, task: task.id, options: options.clone() };

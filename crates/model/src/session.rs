@@ -579,6 +579,10 @@ pub struct LogOptions {
     /// frame yet, so they count; it says that the client knows [`LogFrame::Gap`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
+    /// Of a service, also the last lines of the tasks that were replaced and are still on record,
+    /// where their nodes are connected. Managers of 0.2 and before ignore it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
 }
 
 /// Which of the lines that nodes keep; all by default.

@@ -73,11 +73,20 @@ async fn read(
             .map_err(|_| number("tail"))?,
         since: shape.since.map(|then| back(then) + MARGIN).or(since.map(back)),
         timestamps,
+        replaced: true,
         ..LogOptions::default()
     };
     let service = view.service.id;
-    let follows_service = options.follow && of == service.to_string();
+    let is_of_service = of == service.to_string();
     let (sources, frames) = caller.logs(of, options.clone()).await?;
+    // A node keeps the lines of replaced tasks only for as long as it has room.
+    let replaced = view.tasks.iter().filter(|task| is_of_service && !task.desired.has_container());
+    let replaced: BTreeSet<TaskId> = replaced.map(|task| task.id).collect();
+    let may_lack: Vec<bool> = sources.iter().map(|source| replaced.contains(&source.task)).collect();
+    let frames = frames.map(move |(place, frame)| match frame {
+        LogFrame::End(_) if may_lack.get(place) == Some(&true) => (place, LogFrame::End(None)),
+        frame => (place, frame),
+    });
     let gap = |source: &LogSource, why: &str| format!("{} on {}: {why}", source.label, source.node);
     let mut gaps: Vec<String> =
         sources.iter().filter_map(|source| Some(gap(source, source.missing.as_ref()?))).collect();
@@ -85,7 +94,7 @@ async fn read(
         let message = format!("none of the logs can be read now: {}", gaps.join("; "));
         return Err(Refusal::new(::http::StatusCode::SERVICE_UNAVAILABLE, message));
     }
-    if follows_service {
+    if options.follow && is_of_service {
         let pieces = follow(caller.clone(), view, options, (&sources, frames)).filter_map(move |next| {
             std::future::ready(match next {
                 Ok((task, node, frame)) => shape.piece(&frame, &details(service, task, node)),

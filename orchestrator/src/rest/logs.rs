@@ -42,7 +42,7 @@ impl Lines {
         let (since, until) = (since.map(Duration::from_secs), until.map(Duration::from_secs));
         let search = LogSearch { until, grep, release, slot, node, task: None };
         let search = (since.is_some() || search != LogSearch::default()).then_some(search);
-        LogOptions { follow, tail, since, timestamps: true, search, after: None }
+        LogOptions { follow, tail, since, timestamps: true, search, ..LogOptions::default() }
     }
 }
 

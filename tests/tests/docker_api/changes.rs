@@ -68,9 +68,9 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
     assert!(names.lines().any(|name| !on(name).is_empty()), "a node is found by its name");
     let each = || {
         let logs = site.docker(follower, &["service", "logs", "--tail", "1", "Shop_web"]);
-        (logs.lines().filter(|line| line.starts_with("Shop_web.")).count() == 3).then_some(())
+        (logs.lines().filter(|line| line.starts_with("Shop_web.")).count() == 6).then_some(())
     };
-    site.cluster.ask("a line of each", PATIENCE, each).expect("three lines");
+    site.cluster.ask("a line of each task, also of those replaced", PATIENCE, each).expect("six lines");
     let begun = || followed.log_text().matches(" starting, ").count();
     site.cluster
         .ask("the first line of each container of both releases", PATIENCE, || (begun() >= 6).then_some(()))

@@ -102,7 +102,7 @@ fn options(logs: &Logs) -> LogOptions {
         since: logs.since,
         timestamps: logs.timestamps,
         search: is_search.then_some(search),
-        after: None,
+        ..LogOptions::default()
     }
 }
 

@@ -473,11 +473,21 @@ fn the_staff_of_a_beamline_searches_logs_on_its_own_nodes_only() {
     let joe = user(&mut world, "joe", "beamline:beamline=id23");
     let options = LogOptions { search: Some(LogSearch::default()), ..LogOptions::default() };
     let search = Request::Logs { of: "web".into(), options };
-    let asked = [ann, joe].map(|who| match world.insist(who, search.clone()) {
-        Ok(Response::LogPlan(nodes)) => nodes.len(),
+    let sources = |world: &mut World, who: &Identity, request: &Request| match world
+        .insist(who.clone(), request.clone())
+    {
+        Ok(Response::LogPlan(sources)) => sources.len(),
         other => panic!("{other:?}"),
-    });
-    assert_eq!(asked, [1, 0]);
+    };
+    assert_eq!([&ann, &joe].map(|who| sources(&mut world, who, &search)), [1, 0]);
+
+    for replicas in [1, 0] {
+        world.admin(Request::ScaleServices(vec![("web".into(), replicas)]));
+        world.run_for(Duration::from_secs(1));
+    }
+    let options = LogOptions { replaced: true, ..LogOptions::default() };
+    let replaced = Request::Logs { of: "web".into(), options };
+    assert_eq!([&ann, &joe].map(|who| sources(&mut world, who, &replaced)), [1, 0]);
 }
 
 #[test]
