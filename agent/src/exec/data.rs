@@ -295,13 +295,8 @@ pub async fn work(
                 let marking = restic.mark(&made.snapshot, to_verify, vanished.is_some());
                 made.snapshot = patiently(&to, marking).await??;
             }
-            if *keep > 0
-                && let Err(why) = patiently(&to, restic.keep(*keep)).await?
-            {
-                // Nobody listens to a scheduled backup.
-                tracing::warn!(volume, reason = why, "older snapshots are still there");
-                tell(&to, &format!("older snapshots are still there: {why}")).await?;
-                let _ = timeout(UNLOCKED_WITHIN, restic.unlock()).await;
+            if *keep > 0 {
+                remove_older(ready, &made.snapshot, &to).await?;
             }
             answer(&to, &made).await
         }
@@ -350,6 +345,32 @@ pub async fn work(
         }
         (Step::Dump { .. }, None) => Err(Cut::Over("there is no hook that reads".into())),
     }
+}
+
+/// Removes the snapshots that the `newest` one makes surplus, or says why they stay.
+///
+/// # Errors
+/// The repository lacks data, maybe of the newest one.
+async fn remove_older(ready: &Ready, newest: &str, to: &ToClient<'_>) -> Result<(), Cut> {
+    let Ready { restic, volume, keep, .. } = ready;
+    let removed = match patiently(to, restic.is_complete()).await? {
+        Ok(true) => patiently(to, restic.keep(*keep)).await?,
+        Ok(false) => {
+            // Else it would be the one that is restored.
+            let _ = patiently(to, restic.unverified(newest)).await?;
+            return Err(Cut::Over(
+                "the repository lacks data that snapshots need, maybe the new one; none was removed. `restic \
+                 check` says which, and how to repair it"
+                    .into(),
+            ));
+        }
+        Err(why) => Err(why),
+    };
+    let Err(why) = removed else { return Ok(()) };
+    // Nobody listens to a scheduled backup.
+    tracing::warn!(volume, reason = why, "older data still takes room");
+    let _ = timeout(UNLOCKED_WITHIN, restic.unlock()).await;
+    tell(to, &format!("older data still takes room in the repository: {why}")).await
 }
 
 /// Removes what a restore has left that did not come to its end, and what a backup was verified in.

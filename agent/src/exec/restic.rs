@@ -55,6 +55,8 @@ const LASTING: [&str; 5] =
 /// What versions of restic say of a snapshot's file that they cannot read. A list then leaves it
 /// out, and ends well.
 const UNREADABLE: [&str; 3] = ["could not load snapshot", "failed to load snapshot", "invalid data returned"];
+/// What a prune says of a repository that lacks data which snapshots refer to.
+const INCOMPLETE: [&str; 2] = ["packs from index missing", "index is not complete"];
 /// What restic says of an extended attribute that it could not set or remove.
 const ATTRIBUTE_REFUSED: [&str; 2] = ["xattr.LSet ", "xattr.LRemove "];
 /// Extended attributes that the agent's unit does not let it set.
@@ -300,8 +302,20 @@ impl Restic {
         self.ask(&["forget", "--tag", &tags, "--group-by", "", "--keep-last", "1"]).await.map(drop)
     }
 
+    /// Whether the repository has all the data that its snapshots refer to. A backup ends well
+    /// without knowing that (`findings/restic-writes-beside-an-absent-repository.sh`).
+    ///
+    /// # Errors
+    /// Why that is not known.
+    pub async fn is_complete(&self) -> Result<bool, String> {
+        match self.ask(&["prune", "--dry-run"]).await {
+            Err(why) if INCOMPLETE.iter().any(|words| why.contains(words)) => Ok(false),
+            asked => asked.map(|_| true),
+        }
+    }
+
     /// Forgets all but the newest snapshots of each kind, and what only the others needed: copies
-    /// of files take no dump's place, and partial ones no whole one's.
+    /// of files take no dump's place, partial ones no whole one's, and one node's no other's.
     ///
     /// # Errors
     /// Why they are still there.

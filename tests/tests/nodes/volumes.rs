@@ -445,6 +445,25 @@ fn agent_that_is_killed_leaves_no_snapshot_of_half_a_dump() {
 }
 
 #[test]
+fn backup_whose_data_the_repository_lacks_has_failed_and_removes_no_other() {
+    let Some((site, directory)) = with_rows("a repository that lacks data") else { return };
+    let inside = |path| fs::read_dir(path).expect("a directory").map(|entry| entry.expect("a file").path());
+    let packs = || Vec::from_iter(inside(directory.path().join("repository/data")).flat_map(inside));
+    let back_up = |hook| site.cluster.ctl().say(&["volume", "backup", "rows", "--hook", hook]);
+    assert_eq!(back_up("echo good").code, 0);
+    let good = packs();
+    assert_eq!(back_up("head -c 100000 /dev/urandom").code, 0);
+    let new = packs().into_iter().filter(|pack| !good.contains(pack));
+    fs::remove_file(new.max_by_key(|pack| pack.metadata().expect("its size").len()).expect("a pack"))
+        .expect("removed");
+    site.ok(&["volume", "set", "rows", "--keep", "1", "--hook", "echo later"]);
+    let said = site.cluster.ctl().say(&["volume", "backup", "rows"]);
+    assert!(said.code == 1 && said.err.contains("lacks data"), "{said:?}");
+    let listed = site.ok(&["volume", "snapshots", "rows"]);
+    assert_eq!((listed.matches("of a hook").count(), listed.matches("failed").count()), (3, 1), "{listed}");
+}
+
+#[test]
 fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
     let Some((site, directory)) = with_rows("a shared repository") else { return };
     let (ctl, directory) = (site.cluster.ctl(), directory.path());
