@@ -542,7 +542,8 @@ fn summary(store: &Store, service: &Service) -> String {
         return job;
     }
     let tasks = || store.replicas_of_service(service.id).filter(|task| task.is_active());
-    let healthy = tasks().filter(|task| is_healthy(store, task)).count();
+    let is_known = |task: &&Task| node_of(store, task).is_some_and(Node::has_current_reports);
+    let healthy = tasks().filter(is_known).filter(|task| is_healthy(store, task)).count();
     let wanted = match service.spec.mode {
         Mode::Replicated(replicas) => format!("{replicas} replicas"),
         Mode::Global => "one task on every node that its constraints admit".to_owned(),
@@ -660,6 +661,12 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
         store.tasks_of_service(service.id).filter(is_stuck).find(|task| !is_on_lost_node(store, task))
     {
         return format!("; waits for slot {} to stop{}", slot_name(store, task.slot), with_cause(task));
+    }
+    let mut stopping =
+        service.slots().filter_map(|it| SlotTasks::read(store, service.id, Slot::Replica(it)).stopping);
+    if let Some(node) = stopping.find_map(|task| node_of(store, task).filter(|node| !node.facts.engine_ok)) {
+        let name = &node.facts.hostname;
+        return format!("; waits for a replica to stop on node {name}, whose engine does not answer");
     }
     if let Some(node) = hook::lingering(store, service).and_then(|task| task.node) {
         return format!("; waits for an earlier pre-deploy hook to stop on node {}", node_name(store, node));

@@ -21,7 +21,7 @@ use crate::{
     enforce,
     home::{self, Home},
     pass::{Key, Pass},
-    reconcile::slot::{SlotTasks, is_healthy, node_of},
+    reconcile::slot::{SlotTasks, has_engine, is_healthy, node_of},
     room,
     routes::is_ingress,
     scheduler::{
@@ -89,7 +89,7 @@ fn is_wanted(pass: &Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
     let arrived = || placed().any(|active| pass.store.is_current(active));
     // It would count as healthy by its node's last word, and the replica that serves would go.
     let is_heard = task.node.is_some_and(|node| !pass.soft.silent.contains(&node));
-    is_heard
+    (is_heard && has_engine(pass.store, task))
         && pass.store.is_current(task)
         && placed().count() < 2
         && !arrived()

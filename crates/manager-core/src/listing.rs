@@ -166,8 +166,8 @@ impl Listing {
     }
 
     fn service_rows(&self) -> impl Iterator<Item = ServiceRow> {
-        let down = self.store.nodes().filter(|node| node.state == NodeState::Down);
-        let down: BTreeMap<NodeId, NodeClass> = down.map(|node| (node.id, node.spec.class)).collect();
+        let down = self.store.nodes().filter(|node| !node.has_current_reports());
+        let down: BTreeMap<NodeId, &Node> = down.map(|node| (node.id, node)).collect();
         self.store.services().map(move |service| self.service_row(service, &down))
     }
 
@@ -194,14 +194,16 @@ impl Listing {
         }
     }
 
-    /// What a node that is `down` said last does not count.
-    fn service_row(&self, service: &Service, down: &BTreeMap<NodeId, NodeClass>) -> ServiceRow {
+    /// What a node said last does not count if it is `down`, or its engine is.
+    fn service_row(&self, service: &Service, down: &BTreeMap<NodeId, &Node>) -> ServiceRow {
         let [mut active, mut healthy, mut running, mut completed] = [0; 4];
         for task in self.store.replicas_of_service(service.id) {
             let lost = task.node.and_then(|node| down.get(&node));
             let is_heard = lost.is_none();
             // Being off is normal for a workstation: a global service lacks nothing there.
-            let is_off = service.spec.mode == Mode::Global && lost == Some(&NodeClass::Workstation);
+            let is_off = service.spec.mode == Mode::Global
+                && lost
+                    .is_some_and(|it| it.state == NodeState::Down && it.spec.class == NodeClass::Workstation);
             active +=
                 u32::from((task.is_active() || control::is_given_up(&self.store, service, task)) && !is_off);
             healthy += u32::from(is_heard && task.is_active() && task.observed.is_healthy());

@@ -90,9 +90,11 @@ impl Manager {
         let has_image =
             |task: &&Task| task.observed.is_healthy() || task.observed.state == TaskState::Completed;
         let tasks = self.store.tasks_of_service(service.id).filter(has_image);
-        let theirs = tasks.filter_map(|task| sessions.by_node.get(&task.node?));
-        let connection = theirs.chain(sessions.by_node.values()).copied().find(is_open)?;
-        Some((connection, image.clone()))
+        let theirs = tasks.filter_map(|task| sessions.by_node.get_key_value(&task.node?));
+        let (_, connection) = theirs.chain(&sessions.by_node).find(|(node, connection)| {
+            is_open(connection) && self.store.node(**node).is_some_and(|node| node.facts.engine_ok)
+        })?;
+        Some((*connection, image.clone()))
     }
 
     /// The service and the image, if the request deploys the image that it has.

@@ -249,6 +249,16 @@ pub struct Node {
 }
 
 impl Node {
+    /// Whether what it last said of its containers counts. Those of an engine that hangs may well
+    /// serve; but not if that has not answered since the node was down, or for a minute since its
+    /// agent began, as after a reboot.
+    pub fn has_current_reports(&self) -> bool {
+        let Facts { engine, engine_ok, engine_lost, .. } = &self.facts;
+        let is_back_without = self.unfit_since.is_some_and(|since| since <= self.since);
+        self.state != NodeState::Down
+            && (*engine_ok || !(is_back_without || (*engine_lost && engine.is_empty())))
+    }
+
     /// Whether the key of this certificate proves that its holder is the node: it is of the newest one, or of the one before whose
     /// successor may never have arrived. An older key may have been given up because it was stolen.
     pub fn is_proven_by(&self, serial: u64) -> bool {

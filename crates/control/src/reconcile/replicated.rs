@@ -19,7 +19,7 @@ use model::{
 };
 use store::Store;
 
-use super::slot::{is_healthy, is_surplus};
+use super::slot::{has_engine, is_healthy, is_surplus};
 use crate::home;
 
 /// Ended tasks of slots that were scaled away stay visible for the first few of them.
@@ -140,7 +140,7 @@ fn best_first(store: &Store, service: &Service, wanted: u32) -> Vec<u32> {
         let Slot::Replica(number) = task.slot else { continue };
         // Of two in one slot the better one stands for it.
         let replica = replicas.entry(number).or_default();
-        *replica = (is_healthy(store, task), task.node).max(*replica);
+        *replica = (is_healthy(store, task) && has_engine(store, task), task.node).max(*replica);
     }
     let mut by_node: BTreeMap<Option<NodeId>, Vec<(bool, bool, u32)>> = BTreeMap::new();
     for (number, (healthy, node)) in replicas {

@@ -432,6 +432,29 @@ fn a_tag_that_nobody_can_explain_is_asked_for_ever_more_rarely_and_holds_nothing
 }
 
 #[test]
+fn a_node_that_has_never_reached_its_engine_serves_nothing_and_is_not_asked_for_an_image() {
+    let mut world = World::new(10);
+    let node = world.join_node();
+    world.create("web", 1);
+    world.until("it runs", |world| settled(world, 1));
+    let known = world.store(ONE).node(node).expect("joined").facts.clone();
+    let mut healthy_with = |engine: &str| {
+        let facts = Facts { engine: engine.into(), engine_ok: false, engine_lost: true, ..known.clone() };
+        world.say(node, AgentMessage::Facts(facts.clone()));
+        world.until("it is known", |world| world.store(ONE).node(node).is_some_and(|it| it.facts == facts));
+        let Response::Services(rows) = world.admin(Request::ListServices) else { panic!("services") };
+        rows[0].healthy
+    };
+    assert_eq!([healthy_with("20.10"), healthy_with("")], [1, 0]);
+
+    world.join_node();
+    let asked = world.agents[&node].asked;
+    let image = world.store(ONE).services().next().expect("web").spec.template.container.image.clone();
+    world.admin(Request::Deploy { service: "web".into(), image, note: Box::default() });
+    assert_eq!(world.agents[&node].asked, asked);
+}
+
+#[test]
 fn logs_name_a_stream_per_task() {
     let mut world = World::new(10);
     let node = world.join_node().to_string();
