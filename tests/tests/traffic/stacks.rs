@@ -1,7 +1,7 @@
 //! Applications from their Compose files, on real engines.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Stdio};
 
 use tests::{
     cluster::ctl::Said,
@@ -239,4 +239,64 @@ fn a_release_waits_for_its_database_and_the_next_deployment_ends_its_pause() {
     site.ok(&["freeze", "rm", "beam"]);
     deploy(MIMIC_2, &[]);
     assert!(site.ok(&["deploy", "status", "lab_web"]).contains("2 replicas run it"));
+}
+
+/// Has the container of a service end with 0.
+fn end(site: &Site, service: &str) {
+    let running = || site.cluster.containers(service).into_iter().find(|container| container.running);
+    let container = wait::until("its container", PATIENCE, running).expect("it runs");
+    let has_ended = || {
+        let crash = ["exec", &container.id, "/mimic", "get", "127.0.0.1:8080", "/crash?code=0"];
+        drop(site.cluster.node(0).engine().docker(&crash));
+        running().is_none_or(|other| other.id != container.id)
+    };
+    wait::until_true("its end", PATIENCE, has_ended).expect("it ends");
+}
+
+/// Begins `orchctl stack WORDS app` with a Compose file on its standard input.
+fn begin(site: &Site, words: &[&str], text: &str) -> (Child, impl Iterator<Item = String> + use<>) {
+    let mut command = site.cluster.ctl().command(&[&["stack"], words, &["app"]].concat());
+    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("orchctl starts");
+    child.stdin.take().expect("piped").write_all(text.as_bytes()).expect("written");
+    let said = BufReader::new(child.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    (child, said)
+}
+
+#[test]
+fn a_deployment_waits_for_a_new_migration_and_for_the_release_behind_one() {
+    let Some(site) = Site::start("one migration after the other", 1) else { return };
+    let text = |version: u8| {
+        let own = format!("image: {MIMIC_1}, environment: [V={version}]");
+        let order = "deploy: { update_config: { order: stop-first, monitor: 1s } }";
+        let after = "depends_on: { migrate: { condition: service_completed_successfully } }";
+        match version {
+            0 => format!("services: {{ web: {{ {own}, {order} }} }}"),
+            _ => format!("services: {{ migrate: {{ {own} }}, web: {{ {own}, {order}, {after} }} }}"),
+        }
+    };
+    let deploy = |version, flag| {
+        site.cluster.ctl().say_to(&["stack", "deploy", "-c", "-", flag, "app"], &text(version))
+    };
+    let migrates = || site.cluster.ctl().say(&["job", "ps", "app_migrate"]).out.contains("running");
+    assert_eq!(deploy(0, "--quiet").code, 0);
+    let (mut first, _said) = begin(&site, &["deploy", "-c", "-"], &text(1));
+    wait::until_true("the migration", PATIENCE, migrates).expect("it runs");
+    first.kill().and_then(|()| first.wait()).expect("killed");
+    let refused = deploy(2, "--detach");
+    assert!(refused.code == 5 && refused.err.contains("still runs"), "{refused:?}");
+
+    assert_eq!(deploy(1, "--detach").code, 0);
+    let (mut next, mut said) = begin(&site, &["deploy", "-c", "-"], &text(2));
+    assert!(said.any(|line| line.contains("waiting for its end")));
+    end(&site, "app_migrate");
+    wait::until_true("the next migration", PATIENCE, || {
+        site.cluster.ctl().say(&["job", "inspect", "--spec", "app_migrate"]).out.contains(r#"V = "2""#)
+            && migrates()
+    })
+    .expect("it runs");
+    let status = site.ok(&["deploy", "status", "app_web"]);
+    assert!(status.contains("1 replicas run it"), "its release has not waited for this one too: {status}");
+    end(&site, "app_migrate");
+    let rest: Vec<String> = said.collect();
+    assert!(next.wait().expect("it ends").success(), "{rest:?}");
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::{
+    job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
     service::{Service, ServiceSpec},
     task::TaskState,
@@ -14,7 +15,7 @@ use crate::{
     cmd::item::if_there,
     exit::{Code, Failure},
     output::{self, progress::Progress},
-    wait,
+    wait::{self, Target, converge::Expected},
 };
 
 /// A migration must not run days before the service that needs it gets its release.
@@ -67,11 +68,13 @@ pub(super) async fn await_replaced_jobs(
 ) -> Result<bool, Failure> {
     let unchanged =
         |it: Failure| Failure { message: format!("{it}\nno service of the stack was changed"), ..it };
+    // A new migration is needed by no service there until it has ended.
+    let specs = || present.services.iter().map(|it| &*it.spec).chain(plan.services.iter().map(|it| &it.spec));
     let mut has_waited = false;
     for ServicePlan { name, .. } in plan.services.iter().filter(|job| job.change == Change::Again) {
         let is_open = |known: &Service| known.job.as_ref().is_some_and(|job| !job.is_over());
         if present.service(name).is_some_and(is_open)
-            && present.services.iter().any(|other| other.spec.needs.contains(name))
+            && specs().any(|other| other.needs.contains(name))
             && let Some((view, index)) = if_there(wait::view(client, name.clone()).await)?
             && view.tasks.iter().any(|task| task.is_active() && task.observed.state == TaskState::Running)
         {
@@ -89,10 +92,36 @@ pub(super) async fn await_replaced_jobs(
             {
                 return Err(unchanged(failure));
             }
+            await_releases_after(client, name, present).await.map_err(unchanged)?;
             has_waited = true;
         }
     }
     Ok(has_waited)
+}
+
+/// Waits for the releases that a job has held back, if it is complete. They stop replicas at once,
+/// whose successors would have to wait for the whole of the next job.
+async fn await_releases_after(client: &Client, job: &str, present: &Present) -> Result<(), Failure> {
+    let Some((view, index)) = if_there(wait::view(client, job.to_owned()).await)? else { return Ok(()) };
+    if view.service.job.is_none_or(|job| job.state != JobState::Complete) {
+        return Ok(());
+    }
+    let held =
+        present.services.iter().filter(|it| it.is_rolling() && it.spec.needs.iter().any(|name| name == job));
+    for Service { id, spec, rollout, .. } in held {
+        let (what, mut progress) = (format!("the release of service {}", spec.name), Progress::new(true));
+        output::note(format!("{what} has waited for job {job}; waiting for its end"));
+        let mut target =
+            [Target { id: *id, name: spec.name.clone(), expected: Expected::again(rollout.clone()) }];
+        let ended =
+            wait::bounded(client, &what, wait::services(client, &mut target, index, &mut progress)).await;
+        // This deployment may be the remedy for one that fails.
+        ended
+            .err()
+            .filter(|it| [Code::DEADLINE, Code::INTERRUPTED].contains(&it.code))
+            .map_or(Ok(()), Err)?;
+    }
+    Ok(())
 }
 
 /// What the tags mean of services that are updated only when a job has ended, by their names.
