@@ -25,6 +25,9 @@ use crate::{
 pub(crate) const MAX_ENDED_PER_SLOT: usize = 5;
 /// So long at most a removed service runs on for those of its stack that stop before it.
 const KEPT_FOR_USERS: Duration = Duration::from_secs(300);
+/// Clients remove a stack's services one by one, Docker's in the order of their names. The next one
+/// is expected for so long.
+const NEXT_REMOVAL: Duration = Duration::from_secs(2);
 
 /// Forgets the oldest ended tasks of a slot, but `kept` and the one that tells its home.
 pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
@@ -60,7 +63,7 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
 
 /// Stops and forgets the tasks of a removed service, then the service. Returns whether the plan was full before the end.
 pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
-    let (mut tasks, mut is_used) = (0, None);
+    let (mut tasks, mut kept) = (0, None);
     for task in pass.store.tasks_of_service(service.id) {
         if pass.is_full() {
             return true;
@@ -71,9 +74,9 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
         let lease_ends = lease::ends(pass.store, service, task, pass.began).filter(|_| !is_given_up);
         if task.desired.has_container() && !task.observed.state.is_terminal() {
             if task.observed.state == TaskState::Running
-                && *is_used.get_or_insert_with(|| is_still_used(pass.store, service, pass.now))
+                && let Some(until) = *kept.get_or_insert_with(|| kept_until(pass.store, service, pass.now))
             {
-                pass.wake(service.updated + KEPT_FOR_USERS, Key::Service(service.id));
+                pass.wake(until, Key::Service(service.id));
             } else {
                 pass.stop(task, "the service was removed");
             }
@@ -93,26 +96,33 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
         pass.decisions.push(Decision::DropService { service: service.id, expected: service.generation });
     }
     pass.soft.forget_service(service.id);
-    pass.soft.kept_for_users.extend((is_used == Some(true)).then_some(service.id));
+    pass.soft.kept_for_users.extend(kept.flatten().map(|_| service.id));
     false
 }
 
-/// Whether a removed service of its stack still runs that may use it: one that needs it, or, if it
-/// has a volume, one that has none and that nothing needs. What a container writes while it stops
-/// is to reach its own database, whose name may afterwards mean that of another stack.
-fn is_still_used(store: &Store, service: &Service, now: ClusterTime) -> bool {
-    let stack = service.spec.labels.get(NAMESPACE);
-    if stack.is_none() || now >= service.updated + KEPT_FOR_USERS {
-        return false;
-    }
-    let removed = || store.services().filter(|it| it.removing && it.spec.labels.get(NAMESPACE) == stack);
-    let has_volume = |it: &Service| it.spec.template.container.volume_names().next().is_some();
+/// Until when a removed service runs on for others of its stack that are removed with it; `None`:
+/// it stops now. What a container writes while it stops is to reach its own database, whose name may
+/// afterwards mean that of another stack.
+fn kept_until(store: &Store, service: &Service, now: ClusterTime) -> Option<ClusterTime> {
+    let stack = service.spec.labels.get(NAMESPACE)?;
+    let all: Vec<&Service> =
+        store.services().filter(|it| it.spec.labels.get(NAMESPACE) == Some(stack)).collect();
+    let next = all.iter().filter(|it| it.removing).map(|it| it.updated + NEXT_REMOVAL).max()?;
+    let runs = |it: &&&Service| store.tasks_of_service(it.id).any(Task::may_have_container);
+    let users = all.iter().filter(|other| may_use(other, service, &all)).filter(runs);
+    let last = service.updated + KEPT_FOR_USERS;
+    users.map(|user| if user.removing { last } else { next.min(last) }).max().filter(|until| *until > now)
+}
+
+/// Whether one service of a `stack` stops before another. It never holds both ways, also through
+/// others. Beside what is declared, a volume is taken for a database's: most Compose files leave
+/// `depends_on` out, or name only a migration between the two.
+fn may_use(one: &Service, other: &Service, stack: &[&Service]) -> bool {
     let needs = |one: &Service, other: &Service| one.spec.needs.contains(&other.spec.name);
-    let runs = |it: &&Service| store.tasks_of_service(it.id).any(Task::may_have_container);
-    removed().filter(runs).any(|other| {
-        needs(other, service)
-            || (has_volume(service) && !has_volume(other) && !removed().any(|it| needs(it, other)))
-    })
+    let has_volume = |it: &Service| it.spec.template.container.volume_names().next().is_some();
+    let is_last = |it: &Service| has_volume(it) && it.spec.needs.is_empty();
+    let is_first = |it: &Service| !has_volume(it) && !stack.iter().any(|user| needs(user, it));
+    needs(one, other) || (is_last(other) && !is_last(one)) || (has_volume(other) && is_first(one))
 }
 
 /// Forgets a token that is used up or has expired.

@@ -701,12 +701,10 @@ fn diff_and_deploy_agree_on_quotas_and_count_crons() {
 }
 
 #[test]
-fn a_stack_is_removed_from_those_that_depend_to_those_with_data() {
+fn a_removal_tells_who_needs_its_services() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let services = [("db", "volumes: ['data:/data']"), ("api", ""), ("web", "depends_on: [api]")];
-    ends(deploy(&cluster, &services, &[]), 0, "");
-    cluster.ctl().ok(&["stack", "rm", "s"]).expect("it is removed");
-    let events = cluster.ctl().ok(&["events", "--after", "0"]).expect("its events");
-    let last = ["s_web", "s_api", "s_db"].map(|name| events.rfind(name).expect("its removal"));
-    assert!(last.is_sorted(), "{events}");
+    ends(deploy(&cluster, &[("db", "")], &[]), 0, "");
+    let other = ["service", "create", "--name", "other", "--replicas", "0", "--needs", "s_db", "app:1"];
+    cluster.ctl().ok(&other).expect("a service");
+    ends(cluster.ctl().say(&["stack", "rm", "s"]), 0, "service other needs s_db");
 }

@@ -300,3 +300,27 @@ fn a_deployment_waits_for_a_new_migration_and_for_the_release_behind_one() {
     let rest: Vec<String> = said.collect();
     assert!(next.wait().expect("it ends").success(), "{rest:?}");
 }
+
+#[test]
+fn a_removal_ends_crons_first_and_a_deployment_waits_for_all_of_it() {
+    let Some(site) = Site::start("a deployment during a removal", 1) else { return };
+    let text = format!(
+        "configs: {{ c: {{ content: x }} }}\nservices:\n  \
+         web: {{ image: {MIMIC_1}, configs: [c], environment: [MIMIC_IGNORE_TERM=1], stop_grace_period: 2m }}\n  \
+         nightly: {{ image: {MIMIC_1}, x-orch: {{ schedule: '0 3 1 1 *' }} }}"
+    );
+    assert_eq!(site.cluster.ctl().say_to(&["stack", "deploy", "-c", "-", "app"], &text).code, 0);
+    let (mut removal, removing) = begin(&site, &["rm"], "");
+    let stops = || site.ok(&["why", "app_web"]).contains("is being removed");
+    wait::until_true("its stop", PATIENCE, stops).expect("it begins");
+    assert_eq!(site.ok(&["cron", "ls", "--quiet"]), "");
+    let (mut deployment, mut said) = begin(&site, &["deploy", "-c", "-"], &text);
+    assert!(said.any(|line| line.contains("are being removed")));
+    end(&site, "app_web");
+    let said: Vec<String> = removing.chain(said).collect();
+    assert!(
+        [&mut removal, &mut deployment].map(|it| it.wait().expect("it ends").success()) == [true; 2],
+        "{said:?}"
+    );
+    site.ok(&["cron", "inspect", "app-nightly"]);
+}

@@ -29,7 +29,9 @@ use super::{
     migrations::{await_replaced_jobs, digests_before_jobs, no_job_runs_ahead, with_image_of_start},
     note_as_deployed,
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
-    present, present_with_tags, services,
+    present, present_with_tags,
+    remove::after_removal,
+    services,
     undo::{Undo, go_back, take_back},
 };
 use crate::{
@@ -519,16 +521,7 @@ async fn prepare(
     now: u64,
     spread: &mut Vec<String>,
 ) -> Result<(u64, Vec<u64>), Failure> {
-    let mut present = present(client, &stack.name).await?;
-    let is_in_the_way =
-        |old: &&Service| old.removing && stack.services.iter().any(|new| new.name == old.spec.name);
-    let leaving: Vec<ServiceId> = present.services.iter().filter(is_in_the_way).map(|old| old.id).collect();
-    if !leaving.is_empty() {
-        output::note(format!("services of stack {} are being removed; waiting for that", stack.name));
-        let mut progress = Progress::new(true);
-        wait::bounded(client, "their removal", wait::removal(client, &leaving, 0, &mut progress)).await?;
-        present = super::present(client, &stack.name).await?;
-    }
+    let present = after_removal(client, stack).await?;
     present.keeps_networks(stack)?;
     let lacking = Vec::from_iter(present.lacking(stack));
     if !lacking.is_empty() {
@@ -684,7 +677,7 @@ async fn send(
 }
 
 /// Ended runs go some moments after their cron, and hold its secrets and networks so long.
-pub(super) async fn await_ended_runs(client: &Client, stack: &str) -> Result<(), Failure> {
+async fn await_ended_runs(client: &Client, stack: &str) -> Result<(), Failure> {
     let all = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
     let ids: Vec<ServiceId> = all.filter(|it| it.removing && !is_declared(it)).map(|it| it.id).collect();
     if !ids.is_empty() {

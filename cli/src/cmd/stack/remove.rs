@@ -1,20 +1,31 @@
 //! Removes a stack with all that is its, but for its volumes.
 
+use std::time::{Duration, Instant};
+
 use model::{
+    id::ServiceId,
     request::{ApiError, ErrorCode, Request},
     service::Service,
 };
 
 use super::{
-    deploy::{await_ended_runs, removal_denied, removals, remove_services},
-    plan::{Surplus, is_of},
+    deploy::{removal_denied, removals, remove_services},
+    is_declared,
+    plan::{Present, Surplus, is_of},
     present, services,
 };
 use crate::{
     client::Client,
     cmd::{Session, item::if_there},
+    compose::Stack,
     exit::{Code, Failure, Failures},
+    output::{self, progress::Progress},
+    wait,
 };
+
+/// From the end of a stack's services to that of its networks, secrets and configs, unless `stack rm`
+/// was interrupted.
+const REST_GOES_WITHIN: Duration = Duration::from_secs(5);
 
 /// `stack rm`
 pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code, Failure> {
@@ -32,8 +43,8 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
     // A first deployment that was refused leaves only these.
     let has_more = items.clone().next().is_some() || present.networks_of(stack).next().is_some();
     let rows = if has_more && present.services.is_empty() { rows.unwrap_or_default() } else { rows? };
-    let all = Surplus {
-        services: users_first(rows.into_iter().map(|row| row.service).collect()),
+    let mut all = Surplus {
+        services: rows.into_iter().map(|row| row.service.spec.name.clone()).collect(),
         crons: present.crons.iter().map(|cron| cron.name.clone()).collect(),
         networks: own.collect(),
         items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
@@ -46,36 +57,36 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
             });
         }
     }
-    let remove = async |(_, request): (String, Request)| match client.change(request).await {
+    let remove = async |request: Request| match client.change(request).await {
         // Somebody else may remove the stack too.
         Err(failure) if failure.api != Some(ErrorCode::NotFound) => {
             Err(Failure { message: format!("{failure}; stack {stack} is removed in part"), ..failure })
         }
         _ => Ok(()),
     };
-    remove_services(client, &all.services).await?;
+    // First, or a run could begin while its database stops.
+    for cron in std::mem::take(&mut all.crons) {
+        remove(Request::RemoveCron(cron)).await?;
+    }
+    let runs = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
+    let runs = runs.filter(|it| !is_declared(it) && !all.services.contains(&it.spec.name));
+    all.services.extend(runs.map(|run| run.spec.name.clone()).collect::<Vec<_>>());
+    remove_services(client, &all.services).await.map_err(|failure| Failure {
+        message: format!("{failure}; for the rest of it, repeat: orchctl stack rm {stack}"),
+        ..failure
+    })?;
+    wait::warn_of_needs(client, &Vec::from_iter(all.services.iter().map(String::as_str))).await;
     // A deployment during that wait has found the rest there, and counts on it.
     if super::present(client, stack).await?.services.iter().any(|it| !it.removing) {
         let message = format!(
-            "stack {stack} was deployed again while its services stopped; its crons, networks, secrets \
-             and configs stay"
+            "stack {stack} was deployed again while its services stopped; its networks, secrets and \
+             configs stay"
         );
         return Err(ApiError::new(ErrorCode::Conflict, message).into());
     }
-    let mut removals = removals(&all);
-    for cron in removals.by_ref().take(all.crons.len()) {
-        remove(cron).await?;
-    }
-    if !all.crons.is_empty() {
-        // Runs that began while the services stopped.
-        let rows = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
-        let runs = rows.filter(|it| !it.removing && it.job.as_ref().is_some_and(|job| job.cron.is_some()));
-        remove_services(client, &runs.map(|run| run.spec.name.clone()).collect::<Vec<_>>()).await?;
-        await_ended_runs(client, stack).await?;
-    }
     // What another stack holds must not keep the rest, whose turn would never come.
     let mut failures = Failures::default();
-    for other in removals {
+    for (_, other) in removals(&all) {
         if remove(other).await.is_err_and(|failure| !failures.goes_on_after(failure)) {
             break;
         }
@@ -83,18 +94,29 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
     failures.into_result()
 }
 
-/// Their names, each after those that need it, and otherwise those with a volume last. The managers
-/// let a removed service run on only for those that were removed before it.
-fn users_first(mut left: Vec<Service>) -> Vec<String> {
-    let mut names = Vec::new();
-    while !left.is_empty() {
-        let turn = |Service { spec, .. }: &Service| {
-            let is_needed = left.iter().any(|other| other.spec.needs.contains(&spec.name));
-            (is_needed, spec.template.container.volume_names().next().is_some())
-        };
-        let first = left.iter().map(turn).min();
-        names.extend(left.iter().filter(|it| Some(turn(it)) == first).map(|it| it.spec.name.clone()));
-        left.retain(|service| !names.contains(&service.spec.name));
+/// What is there of a stack when the removals have ended that are in the way of its deployment.
+pub(super) async fn after_removal(client: &Client, stack: &Stack) -> Result<Present, Failure> {
+    let mut now = present(client, &stack.name).await?;
+    let is_whole = now.services.iter().all(|old| old.removing);
+    let is_in_the_way = |old: &&Service| {
+        is_whole || (old.removing && stack.services.iter().any(|new| new.name == old.spec.name))
+    };
+    let leaving: Vec<ServiceId> = now.services.iter().filter(is_in_the_way).map(|old| old.id).collect();
+    if leaving.is_empty() {
+        return Ok(now);
     }
-    names
+    output::note(format!("services of stack {} are being removed; waiting for that", stack.name));
+    let mut progress = Progress::new(true);
+    wait::bounded(client, "their removal", wait::removal(client, &leaving, 0, &mut progress)).await?;
+    // Whoever removes the stack has waited for the same, and takes away the rest now.
+    let until = Instant::now() + REST_GOES_WITHIN;
+    loop {
+        now = present(client, &stack.name).await?;
+        let has_items = now.items.iter().any(|item| is_of(&stack.name, &item.spec.labels));
+        let has_rest = has_items || now.networks_of(&stack.name).next().is_some();
+        if !is_whole || !has_rest || Instant::now() >= until {
+            return Ok(now);
+        }
+        tokio::time::sleep(REST_GOES_WITHIN / 50).await;
+    }
 }
