@@ -286,8 +286,14 @@ pub async fn job(
 /// Those of the calls.
 pub async fn begin_removal(client: &Client, views: &[ServiceView]) -> Result<u64, Failure> {
     let mut index = 0;
-    for view in views {
-        index = client.change(Request::RemoveService(view.service.id.to_string())).await?.1;
+    for (done, view) in views.iter().enumerate() {
+        let removed = client.change(Request::RemoveService(view.service.id.to_string())).await;
+        if removed.is_err() {
+            views[..done]
+                .iter()
+                .for_each(|it| output::note(format!("{} is being removed", it.service.spec.name)));
+        }
+        index = removed?.1;
         warn_of_replicas_out_of_reach(view, |_| true);
         for volume in volumes_of_removed_nodes(view) {
             output::warn(format!(
