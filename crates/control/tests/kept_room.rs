@@ -44,7 +44,7 @@ fn failed_over(world: &mut World, name: &str, [from, to]: [NodeId; 2]) -> Servic
     let (service, copy) = (world.create(spec), format!("{name}-copy"));
     for name in [name, copy.as_str()] {
         let spec = VolumeSpec { name: name.into(), service: name.into(), ..VolumeSpec::default() };
-        world.must(Command::put(Object::Volume(spec)));
+        world.must(Command::put(Object::Volume(spec.into())));
     }
     let failover = VolumeFailover { service, lost: world.now, backup: None, secondary: Some(copy) };
     for step in [MoveStep::Promote, MoveStep::Done] {

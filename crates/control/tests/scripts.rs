@@ -260,7 +260,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             if matches!(note, DataNote::Loading | DataNote::Restoring) {
                 let spec =
                     VolumeSpec { name: (*volume).into(), service: "db".into(), ..VolumeSpec::default() };
-                world.must(Command::put(Object::Volume(spec)));
+                world.must(Command::put(Object::Volume(spec.into())));
             }
             world.must(Command::NoteData { volume: (*volume).into(), note });
         }

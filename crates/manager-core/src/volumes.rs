@@ -44,7 +44,7 @@ impl Manager {
         }
         for volume in new {
             // Somebody's declaration of it may be on its way.
-            let (object, expected) = (Object::Volume(volume), Some(Generation(0)));
+            let (object, expected) = (Object::Volume(volume.into()), Some(Generation(0)));
             self.propose_own(Command::Put { object, expected }, Purpose::Nobody);
         }
     }

@@ -197,7 +197,7 @@ macro_rules! with_object_kinds {
             Issuer: issuer::IssuerSpec in Box, "issuer", "issuers";
             DeployBinding: binding::BindingSpec in Box, "deploy-binding", "deploy-bindings";
             Registry: registry::RegistrySpec in Box, "registry", "registries";
-            Volume: volume::VolumeSpec, "volume", "volumes";
+            Volume: volume::VolumeSpec in Box, "volume", "volumes";
             Share: share::ShareSpec, "share", "shares";
             Alert: alert::AlertSpec in Box, "alert", "alerts";
             AcmeAuthority: acme::AcmeSpec in Box, "acme-authority", "acme-authorities";

@@ -71,6 +71,10 @@ pub struct VolumeSpec {
     /// replica on each node. Written as the fields before.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub slots: Box<[(u32, NodeId)]>,
+    /// The one node on which it was written to when such a service was removed. Written as the
+    /// fields before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written_on: Option<NodeId>,
 }
 
 /// A dump that a replica reads into a volume.

@@ -101,7 +101,7 @@ impl Databases {
         volume.backup.is_none().then(|| {
             let (hook, verify) = (self.rng.permille(500).then(|| "dump".into()), Some("verify".into()));
             let plan = BackupPlan { schedule: "* * * * *".into(), hook, verify, ..BackupPlan::default() };
-            Request::put(Object::Volume(VolumeSpec { backup: Some(plan), ..volume.clone() }))
+            Request::put(Object::Volume(VolumeSpec { backup: Some(plan), ..volume.clone() }.into()))
         })
     }
 

@@ -207,7 +207,7 @@ async fn change_plan(client: &Client, set: &VolumeSet) -> Result<VolumeSpec, Fai
     plan.hook = hook.or(plan.hook).filter(|_| !no_hook);
     plan.verify = verify.or(plan.verify).filter(|_| !no_verify);
     spec.backup = Some(plan).filter(|plan| *plan != BackupPlan::default());
-    let object = Object::Volume(spec.clone());
+    let object = Object::Volume(spec.clone().into());
     client.change(Request::Put { object, expected: Some(generation), check: false }).await?;
     Ok(spec)
 }

@@ -147,7 +147,7 @@ impl World {
         for volume in
             self.store.new_volumes(&spec).into_iter().filter(|_| spec.template.placement.max_per_node == 1)
         {
-            self.must(Command::Put { object: Object::Volume(volume), expected: None });
+            self.must(Command::Put { object: Object::Volume(volume.into()), expected: None });
         }
         self.must(Command::CreateService { id, spec: Arc::new(spec) });
         id

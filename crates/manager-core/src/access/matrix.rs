@@ -327,7 +327,7 @@ fn foreign() -> Vec<Row> {
         harmless("a name of the site", "AO", update(in_network("front", Some("ldap.example.org")))),
         harmless("a path of another's host", "AO", update(at_path("/shop/login"))),
         harmless("a path of one's own", "AOT", update(at_path("/ispyb"))),
-        changing("another's volume", "AO", Request::put(Object::Volume(volume("shop", "ispyb")))),
+        changing("another's volume", "AO", Request::put(Object::Volume(volume("shop", "ispyb").into()))),
         changing("another's", "AO", Request::put(Object::Share(everybody("network/shop")))),
         changing("another's", "AO", Request::RemoveNetwork(shop())),
         harmless("own and another's", "AO", Request::ScaleServices(vec![("ispyb".into(), 1), (shop(), 1)])),

@@ -240,7 +240,7 @@ impl World {
             let base = Ipv4Addr::new(10, 128 + id, 0, 0);
             world.apply(Command::CreateNetwork { id: NetworkId(id.into()), base, spec });
         }
-        world.apply(Command::put(Object::Volume(matrix::volume("shop", "shop"))));
+        world.apply(Command::put(Object::Volume(matrix::volume("shop", "shop").into())));
         world.apply(Command::put(Object::Share(matrix::everybody("network/front"))));
         for (id, name) in [(1, "ispyb"), (2, "shop")] {
             let app = if name == "shop" { "shop" } else { "mx" };

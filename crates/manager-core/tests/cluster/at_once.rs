@@ -121,7 +121,7 @@ fn volume_keeps_the_backups_that_are_declared_with_its_first_service() {
     let volume = VolumeSpec { name: "data".into(), service: "db".into(), backup, ..VolumeSpec::default() };
     at_once(
         &mut world,
-        [Request::put(Object::Volume(volume)), Request::CreateService(with_volume("db").into())],
+        [Request::put(Object::Volume(volume.into())), Request::CreateService(with_volume("db").into())],
     );
     assert!(world.store(ONE).cluster().expect("founded").volumes[0].spec.backup.is_some());
 }

@@ -407,9 +407,12 @@ fn hooks_and_snapshots_of_a_volume_reach_no_namesake_of_another_team() {
     let mut hers = volume_plans::volume(&world).spec;
     hers.labels.insert("app".into(), "mx".into());
     hers.backup.as_mut().expect("planned").hook = Some("dump".into());
-    world.admin(Request::put(Object::Volume(hers.clone())));
+    world.admin(Request::put(Object::Volume(hers.clone().into())));
     let ann = user(&mut world, "ann", "team:app=mx");
-    assert!(world.insist(admin(), Request::put(Object::Volume(hers))).is_err(), "it is refused from now on");
+    assert!(
+        world.insist(admin(), Request::put(Object::Volume(hers.into()))).is_err(),
+        "it is refused from now on"
+    );
     world.run_for(Duration::from_secs(11 * 60));
     assert!(volume_plans::volume(&world).spec.backup_problem.contains("the same labels"));
     world.admin(Request::RemoveService("db".into()));
@@ -647,9 +650,9 @@ fn a_team_leaves_no_hook_in_a_volume_that_it_gives_away() {
     world.insist(mal.clone(), Request::CreateService(with_volume("db", "mal").into())).expect("its own");
     let mut spec = volume_plans::volume(&world).spec;
     spec.backup = Some(model::volume::BackupPlan { hook: Some("dump".into()), ..Default::default() });
-    world.insist(mal.clone(), Request::put(Object::Volume(spec.clone()))).expect("its own");
+    world.insist(mal.clone(), Request::put(Object::Volume(spec.clone().into()))).expect("its own");
     spec.labels.clear();
-    let refused = world.insist(mal, Request::put(Object::Volume(spec))).expect_err("in no team");
+    let refused = world.insist(mal, Request::put(Object::Volume(spec.into()))).expect_err("in no team");
     assert!(refused.message.contains("leave a hook"), "{refused}");
 }
 
@@ -659,7 +662,7 @@ fn the_hook_of_a_team_that_has_nobody_left_reaches_no_namesake() {
     let mut hers = volume_plans::volume(&world).spec;
     hers.labels.insert("app".into(), "mx".into());
     hers.backup.as_mut().expect("planned").hook = Some("dump".into());
-    world.admin(Request::put(Object::Volume(hers.clone())));
+    world.admin(Request::put(Object::Volume(hers.clone().into())));
     user(&mut world, "ann", "team:app=mx");
     world.admin(Request::RemoveService("db".into()));
     world.until("it is gone", |world| world.store(ONE).services().count() == 0);
@@ -672,7 +675,7 @@ fn the_hook_of_a_team_that_has_nobody_left_reaches_no_namesake() {
     assert!(volume_plans::volume(&world).spec.backup_problem.contains("an earlier service db"));
 
     hers.labels.insert("app".into(), "mal".into());
-    world.admin(Request::put(Object::Volume(hers)));
+    world.admin(Request::put(Object::Volume(hers.into())));
     world.run_for(Duration::from_secs(11 * 60));
     assert_eq!(world.volume_backups, ["data"]);
 }

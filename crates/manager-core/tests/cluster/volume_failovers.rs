@@ -35,7 +35,7 @@ fn world(seed: u64, hook: Option<&str>) -> (World, NodeId, NodeId) {
         ..BackupPlan::default()
     };
     let spec = VolumeSpec { backup: Some(plan), ..volume(&world).spec };
-    world.admin(Request::put(Object::Volume(spec)));
+    world.admin(Request::put(Object::Volume(spec.into())));
     let own = world.store(ONE).nodes().map(|node| node.id).find(|node| *node != other).expect("a node");
     let leased = |task: &Task| runs(task, own) && task.template.0 > 1;
     world.until("it runs with a lease", |world| world.store(ONE).tasks().any(leased));
@@ -634,7 +634,7 @@ fn failover_does_not_wait_for_the_backup_of_another_volume() {
     let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
     settings.volume_homes.insert("uploads".into(), other);
     world.admin(Request::SetSettings(settings));
-    world.admin(Request::put(Object::Volume(uploads)));
+    world.admin(Request::put(Object::Volume(uploads.into())));
     world.run_for(Duration::from_secs(75));
     assert_eq!(world.volume_backups, ["uploads"]);
     lose(&mut world, own);

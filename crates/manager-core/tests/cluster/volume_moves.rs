@@ -26,7 +26,7 @@ use crate::{
 pub fn world(seed: u64) -> (World, NodeId) {
     let mut world = volume_plans::world(seed);
     let spec = VolumeSpec { backup: None, ..volume_plans::volume(&world).spec };
-    world.admin(Request::put(Object::Volume(spec)));
+    world.admin(Request::put(Object::Volume(spec.into())));
     let other = world.join_node();
     (world, other)
 }

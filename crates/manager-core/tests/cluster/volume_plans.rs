@@ -42,7 +42,7 @@ pub fn world(seed: u64) -> World {
     world.until("it runs", runs);
     let plan = BackupPlan { schedule: "*/10 * * * *".into(), ..BackupPlan::default() };
     let planned = VolumeSpec { backup: Some(plan), ..volume(&world).spec };
-    world.admin(Request::put(Object::Volume(planned)));
+    world.admin(Request::put(Object::Volume(planned.into())));
     world
 }
 
@@ -57,7 +57,7 @@ fn add_service(world: &mut World, service: &str, name: &str) {
     other.template.container.mounts[0].source = MountSource::Volume(name.into());
     world.admin(Request::CreateService(other.into()));
     let planned = VolumeSpec { name: name.into(), ..volume(world).spec };
-    world.admin(Request::put(Object::Volume(planned)));
+    world.admin(Request::put(Object::Volume(planned.into())));
 }
 
 fn ended(world: &mut World, done: bool) {
@@ -224,7 +224,7 @@ fn schedule_goes_on_at_once_after_a_good_backup() {
     let mut world = world(310);
     let known = volume(&world).spec;
     let plan = BackupPlan { schedule: "* * * * *".into(), ..BackupPlan::default() };
-    world.admin(Request::put(Object::Volume(VolumeSpec { backup: Some(plan), ..known })));
+    world.admin(Request::put(Object::Volume(VolumeSpec { backup: Some(plan), ..known }.into())));
     world.run_for(2 * MINUTE);
     ended(&mut world, false);
     ended(&mut world, true);
@@ -238,7 +238,7 @@ fn backup_that_was_not_verified_does_not_count_where_they_are_to_be() {
     let known = volume(&world).spec;
     let plan =
         BackupPlan { verify: Some("test -s /data/rows".into()), ..known.backup.clone().expect("a plan") };
-    world.admin(Request::put(Object::Volume(VolumeSpec { backup: Some(plan), ..known })));
+    world.admin(Request::put(Object::Volume(VolumeSpec { backup: Some(plan), ..known }.into())));
     ended_as(&mut world, true, false);
     world.run_for(MINUTE);
     assert_eq!(volume(&world).spec.backed_up, None);
@@ -252,7 +252,7 @@ fn backup_does_not_count_for_a_verification_that_was_declared_while_it_ran() {
     world.run_for(11 * MINUTE);
     let mut known = volume(&world).spec;
     known.backup.as_mut().expect("a plan").verify = Some("check".into());
-    world.admin(Request::put(Object::Volume(known)));
+    world.admin(Request::put(Object::Volume(known.into())));
     crate::volume_moves::work(&mut world, "back up", true);
     world.run_for(11 * MINUTE);
     assert_eq!(volume(&world).spec.backed_up, None);
@@ -266,11 +266,13 @@ fn declaration_changes_neither_what_is_known_of_backups_nor_takes_a_schedule_wit
     ended(&mut world, true);
     world.until("it is known", |world| volume(world).spec.backed_up.is_some());
     let known = volume(&world).spec;
-    world.admin(Request::put(Object::Volume(VolumeSpec { backed_up: None, backup: None, ..known.clone() })));
+    world.admin(Request::put(Object::Volume(
+        VolumeSpec { backed_up: None, backup: None, ..known.clone() }.into(),
+    )));
     assert_eq!(volume(&world).spec.backed_up, known.backed_up);
     for schedule in ["at night", "0 2 30 2 *"] {
         let plan = BackupPlan { schedule: schedule.into(), ..BackupPlan::default() };
-        let wrong = Object::Volume(VolumeSpec { backup: Some(plan), ..known.clone() });
+        let wrong = Object::Volume(VolumeSpec { backup: Some(plan), ..known.clone() }.into());
         let refused = world.insist(admin(), Request::put(wrong)).expect_err("no schedule");
         assert_eq!((refused.code, &*refused.problems[0].path), (ErrorCode::Invalid, "backup.schedule"));
     }
@@ -281,13 +283,13 @@ fn backup_that_does_not_end_is_named_by_those_that_wait_and_ends_with_its_schedu
     let mut world = world(305);
     world.run_for(11 * MINUTE);
     let known = volume(&world).spec;
-    world.admin(Request::put(Object::Volume(VolumeSpec { name: "other".into(), ..known.clone() })));
+    world.admin(Request::put(Object::Volume(VolumeSpec { name: "other".into(), ..known.clone() }.into())));
     world.run_for(21 * MINUTE);
     let waits = "volume other: it was never backed up; the last try: another backup has not ended yet, that of volume data";
     assert!(waiting(&mut world).contains(waits), "{}", waiting(&mut world));
     assert!(waiting(&mut world).contains("the last try: it has not ended yet"), "{}", waiting(&mut world));
     let by_hand = Some(BackupPlan { hook: Some("dump".into()), ..BackupPlan::default() });
-    world.admin(Request::put(Object::Volume(VolumeSpec { backup: by_hand, ..known })));
+    world.admin(Request::put(Object::Volume(VolumeSpec { backup: by_hand, ..known }.into())));
     world.run_for(MINUTE);
     // It was its turn, and no node has it.
     assert!(!waiting(&mut world).contains("another backup"), "{}", waiting(&mut world));
@@ -299,8 +301,8 @@ fn backup_ends_with_its_schedule_also_when_that_is_declared_again_at_once() {
     world.run_for(11 * MINUTE);
     assert_eq!(world.volume_work.len(), 1);
     let known = volume(&world).spec;
-    world.admin(Request::put(Object::Volume(VolumeSpec { backup: None, ..known.clone() })));
-    world.admin(Request::put(Object::Volume(known)));
+    world.admin(Request::put(Object::Volume(VolumeSpec { backup: None, ..known.clone() }.into())));
+    world.admin(Request::put(Object::Volume(known.into())));
     world.run_for(MINUTE);
     assert!(world.volume_work.is_empty(), "it still runs");
 }

@@ -69,6 +69,7 @@ impl Rules for VolumeSpec {
             moving: known.moving,
             outdated: known.outdated,
             slots: known.slots,
+            written_on: known.written_on,
             ..self.clone()
         })
     }
@@ -367,7 +368,11 @@ impl Writer<'_> {
         let is_alone =
             |name: &str| !self.store.nodes().any(|it| it.id != node && it.facts.volumes.contains(name));
         let is_newest = |name: &str| {
-            !self.store.has_old_manager() && self.store.last_written_on(name) == BTreeSet::from([node])
+            let mut written = self.store.last_written_on(name);
+            if written.is_empty() {
+                written.extend(VolumeSpec::named(name, self.store).and_then(|it| it.spec.written_on));
+            }
+            !self.store.has_old_manager() && written == BTreeSet::from([node])
         };
         let mut cluster = old.clone();
         self.declare_home(&mut cluster, node, |name| self.is_missed(name) && is_alone(name));
@@ -379,7 +384,8 @@ impl Writer<'_> {
             self.store.services().filter(counts).any(|it| self.uses_other_copy(it, name, node))
         };
         let volumes = self.store.node(node).into_iter().flat_map(|node| &node.facts.volumes);
-        for name in volumes.filter(|name| self.is_missed(name) && is_newest(name) && !is_per_node(name)) {
+        let matters = |name: &&String| self.is_missed(name) || !is_alone(name);
+        for name in volumes.filter(matters).filter(|name| is_newest(name) && !is_per_node(name)) {
             cluster.settings.volume_homes.entry(name.clone()).or_insert(node);
         }
         if cluster.settings != old.settings {
@@ -388,15 +394,14 @@ impl Writer<'_> {
     }
 
     /// Remembers [which slot had which copy](VolumeSpec::slots) of the volumes of a service that is
-    /// being removed: its tasks, which tell that, go with it.
+    /// being removed, or [which is the newest](VolumeSpec::written_on): its tasks, which tell that,
+    /// go with it.
     pub(crate) fn keep_slots_of(&mut self, service: &Service) {
         let (store, container) = (&*self.store, &service.spec.template.container);
         let mut changes = Vec::new();
         for name in container.volumes().filter(|name| service.job.is_none() && container.writes_volume(name))
         {
-            let Some(known) = VolumeSpec::named(name, store).map(|volume| &volume.spec.slots) else {
-                continue;
-            };
+            let Some(Volume { spec: known, .. }) = VolumeSpec::named(name, store) else { continue };
             let wrote = |task: &&Task| has_written(service, task, name);
             let mut ran: Vec<_> = (store.replicas_of_service(service.id).filter(wrote))
                 .filter_map(|task| match task.slot {
@@ -405,7 +410,7 @@ impl Writer<'_> {
                 })
                 .collect();
             ran.sort_unstable();
-            let mut slots = known.to_vec();
+            let mut slots = known.slots.to_vec();
             for (_, number, node) in &ran {
                 slots.retain(|other| other.0 != *number && other.1 != *node);
                 slots.push((*number, *node));
@@ -417,13 +422,19 @@ impl Writer<'_> {
                 slots.clear();
             }
             slots.sort_unstable();
-            changes.extend((*slots != **known).then_some((name, slots)));
+            let written_on = match Vec::from_iter(store.last_written_on(name))[..] {
+                [] => known.written_on,
+                [node] => Some(node),
+                _ => None,
+            };
+            let is_new = *slots != *known.slots || written_on != known.written_on;
+            changes.extend(is_new.then_some((name, slots, written_on)));
         }
         let cluster = store.cluster().filter(|_| !changes.is_empty() && !store.has_old_manager());
         let Some(mut cluster) = cluster.cloned() else { return };
-        for (name, slots) in changes {
+        for (name, slots, written_on) in changes {
             if let Ok(spec) = spec_of(&mut cluster, name) {
-                spec.slots = slots.into();
+                (spec.slots, spec.written_on) = (slots.into(), written_on);
             }
         }
         self.put_cluster(cluster);
@@ -533,7 +544,7 @@ mod tests {
     fn what_nodes_make_of_a_volume_has_its_owner() {
         let mut world = World::new();
         let spec = VolumeSpec { name: "db".into(), service: "ispyb".into(), ..VolumeSpec::default() };
-        world.done(Command::put(Object::Volume(spec)));
+        world.done(Command::put(Object::Volume(spec.into())));
         let owner = |name| Some(world.store.owners(&Resource::new(ResourceKind::Volume, name)).first()?.name);
         assert_eq!(["db.moving", "db.before-1", "db.other"].map(owner), [Some("ispyb"), Some("ispyb"), None]);
     }
@@ -542,7 +553,7 @@ mod tests {
     fn other_volumes_are_not_copied_for_one_that_comes_or_goes() {
         let put = |name: &str| {
             let spec = VolumeSpec { name: name.into(), service: "db".into(), ..VolumeSpec::default() };
-            Command::put(Object::Volume(spec))
+            Command::put(Object::Volume(spec.into()))
         };
         let place = |store: &Store| VolumeSpec::named("db", store).expect("declared").spec.name.as_ptr();
         let mut world = World::new();
@@ -578,7 +589,7 @@ mod tests {
             let backup = Some(BackupPlan { schedule: "0 2 * * *".into(), ..BackupPlan::default() });
             let spec =
                 VolumeSpec { name: name.into(), service: "db".into(), backup, ..VolumeSpec::default() };
-            world.done(Command::put(Object::Volume(spec)));
+            world.done(Command::put(Object::Volume(spec.into())));
             let (source, target) = (MountSource::Volume(name.into()), format!("/{name}"));
             let mount = Mount { source, target, read_only: false, cache: false, shared: false };
             service.template.container.mounts.extend((name != "another").then_some(mount));
@@ -597,12 +608,12 @@ mod tests {
         let note = |problem: &str| Command::NoteBackup { volume: "db".into(), problem: problem.into() };
         world.refused(note(""));
         let spec = VolumeSpec { name: "db".into(), service: "db".into(), ..VolumeSpec::default() };
-        world.done(Command::put(Object::Volume(spec.clone())));
+        world.done(Command::put(Object::Volume(spec.clone().into())));
         world.done(note(""));
         world.done(note("no space"));
         let plan = BackupPlan { schedule: "0 2 * * *".into(), ..BackupPlan::default() };
         let planned = VolumeSpec { backup: Some(plan), ..spec.clone() };
-        world.done(Command::put(Object::Volume(planned.clone())));
+        world.done(Command::put(Object::Volume(planned.clone().into())));
         let kept = || VolumeSpec::named("db", &world.store).expect("declared").spec.clone();
         assert!(kept().backed_up.is_some() && kept().backup == planned.backup);
         assert_eq!(kept().backup_problem, "no space");
@@ -610,7 +621,7 @@ mod tests {
         let kept = VolumeSpec::named("db", &world.store).expect("declared").spec.clone();
         assert_eq!((kept.backup, &*kept.backup_problem), (planned.backup, ""));
         world.done(note("no space"));
-        world.done(Command::put(Object::Volume(spec)));
+        world.done(Command::put(Object::Volume(spec.into())));
         let unscheduled = VolumeSpec::named("db", &world.store).expect("declared");
         assert_eq!(unscheduled.spec.backup_problem, "", "no backup would end it");
     }
