@@ -228,7 +228,8 @@ fn short(id: &str) -> &str {
 }
 
 fn choose(listed: Listed, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
-    let Listed { snapshots: all, unreadable } = listed;
+    let Listed { snapshots: mut all, unreadable, of_other_copies } = listed;
+    all.retain(|snapshot| wanted != LATEST || !of_other_copies.contains(&snapshot.id));
     if let Some(why) = unreadable.filter(|_| wanted == LATEST) {
         return Err(Cut::Over(format!(
             "a snapshot that may be the newest cannot be read; name another one with --snapshot ({why})"
@@ -237,6 +238,7 @@ fn choose(listed: Listed, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
     let which = match wanted {
         LATEST if all.iter().any(|snapshot| !snapshot.foreign) => "but those whose verification failed",
         LATEST if !all.is_empty() => "but those of another cluster; name one with --snapshot",
+        LATEST if !of_other_copies.is_empty() => "of this node's copy; name another one's with --snapshot",
         _ => wanted,
     };
     let missing =
@@ -253,7 +255,7 @@ pub async fn work(
 ) -> Result<i64, Cut> {
     let Ready { restic, volume, keep, step, verifier } = ready;
     match (step, hook) {
-        (Step::List(Listed { snapshots, unreadable }), _) => {
+        (Step::List(Listed { snapshots, unreadable, .. }), _) => {
             if let Some(why) = unreadable {
                 tell(&to, &format!("warning: snapshots may be missing here: {why}")).await?;
             }

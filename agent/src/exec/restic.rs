@@ -66,6 +66,8 @@ const PRIVILEGED_ATTRIBUTES: [&str; 3] =
 const CACHE: &str = "CACHE_DIRECTORY";
 /// Begins the tag that says which cluster made a snapshot.
 const CLUSTER: &str = "cluster:";
+/// Begins the tag that says of which node's [copy](DataOrder::copy) a snapshot is.
+const COPY: &str = "copy:";
 /// Restic tries a server that refuses a lock for minutes.
 const LOCKS_WITHIN: Duration = Duration::from_secs(20);
 /// Restic waits for ever on a connection that has fallen silent, and other backups wait for this
@@ -87,6 +89,8 @@ pub struct Restic {
     tag: String,
     /// The tag of this cluster's. Only snapshots with both are ever removed.
     cluster: String,
+    /// The tag of this node's, where others have a copy too.
+    copy: Option<String>,
     /// The time of a snapshot that is made; `None`: as this machine's clock says.
     time: Option<OffsetDateTime>,
     /// Reads do without a lock.
@@ -99,6 +103,8 @@ pub struct Listed {
     pub snapshots: Vec<Snapshot>,
     /// What restic says of those that it cannot read, which may be of any volume.
     pub unreadable: Option<String>,
+    /// The ids of those that are of another node's copy.
+    pub of_other_copies: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -150,7 +156,8 @@ impl Restic {
         let (tag, cluster) = (format!("volume:{}", order.volume), format!("{CLUSTER}{cluster}"));
         let time =
             order.at.and_then(|at| OffsetDateTime::from_unix_timestamp_nanos(i128::from(at.0) * 1_000).ok());
-        Ok(Self { variables, tag, cluster, time, no_lock: false })
+        let copy = order.copy.map(|node| format!("{COPY}{node}"));
+        Ok(Self { variables, tag, cluster, copy, time, no_lock: false })
     }
 
     /// Prepares a backup: it is to be the newest, also after the managers were restored to an
@@ -194,7 +201,11 @@ impl Restic {
             Snapshot { id, time, host: hostname, dump: has(DUMP), verified, foreign, partial: has(PARTIAL) }
         };
         let (found, unreadable) = self.found().await?;
-        Ok(Listed { snapshots: found.into_iter().map(snapshot).collect(), unreadable })
+        let is_other =
+            |tag: &String| tag.starts_with(COPY) && self.copy.as_ref().is_some_and(|own| own != tag);
+        let others = found.iter().filter(|found| found.tags.iter().any(is_other));
+        let of_other_copies = others.map(|found| found.id.clone()).collect();
+        Ok(Listed { snapshots: found.into_iter().map(snapshot).collect(), unreadable, of_other_copies })
     }
 
     async fn found(&self) -> Result<(Vec<Found>, Option<String>), String> {
@@ -225,6 +236,9 @@ impl Restic {
         to_verify: bool,
     ) -> Result<Child, String> {
         let mut command = self.command(&["backup", "--json", "--tag", &self.tag, "--tag", &self.cluster]);
+        if let Some(copy) = &self.copy {
+            command.args(["--tag", copy]);
+        }
         if to_verify {
             command.args(["--tag", UNVERIFIED]);
         }

@@ -131,10 +131,14 @@ async fn change(
         output::note(format!("{host} is down: what still runs there stops when it is back"));
     }
     if drains {
-        for volume in used_volumes(client, &view).await? {
-            output::note(format!(
-                "volume {volume} stays on {host}; to another node, with the services that use it: orchctl volume move {volume} --to NODE"
-            ));
+        for (volume, is_copy) in used_volumes(client, &view.node).await? {
+            output::note(match is_copy {
+                true => format!("the copy of volume {volume} stays on {host}, and its replica waits for it"),
+                false => format!(
+                    "volume {volume} stays on {host}; to another node, with the services that use it: orchctl volume \
+                     move {volume} --to NODE"
+                ),
+            });
         }
     }
     if (spec.class, view.node.spec.class) == (NodeClass::Server, NodeClass::Workstation) {
@@ -158,20 +162,29 @@ async fn wait_until_empty(
     waited
 }
 
-/// The volumes at home on a node that services mount: these wait for it when it is drained or gone.
-async fn used_volumes(client: &Client, view: &NodeView) -> Result<Vec<String>, Failure> {
-    if view.node.facts.volumes.is_empty() {
+/// The volumes of a node that services wait for when it is drained or gone, each with whether that
+/// is one replica's own copy.
+async fn used_volumes(client: &Client, node: &Node) -> Result<Vec<(String, bool)>, Failure> {
+    if node.facts.volumes.is_empty() {
         return Ok(Vec::new());
     }
     let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
-    // Of a global service's volume, and of a cache, every node has its own.
-    let specs = services.iter().map(|row| &row.service.spec).filter(|spec| spec.mode != Mode::Global);
-    let mounted: Vec<&str> = specs.flat_map(|spec| spec.template.container.volumes()).collect();
     let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
-    let is_used = |volume: &&String| {
-        mounted.contains(&volume.as_str()) && homes.get(*volume).is_none_or(|home| *home == view.node.id)
+    let used = |volume: &String| {
+        // Of a global service's volume, and of a cache, every node has its own.
+        let specs = services.iter().map(|row| &row.service.spec).filter(|spec| spec.mode != Mode::Global);
+        let mut users =
+            specs.filter(|spec| spec.template.container.volumes().any(|it| it == volume)).peekable();
+        let is_copy = match homes.get(volume) {
+            Some(home) => (*home == node.id).then_some(false)?,
+            None => {
+                users.peek()?;
+                users.any(|spec| spec.has_a_node_each() && spec.template.container.writes_volume(volume))
+            }
+        };
+        Some((volume.clone(), is_copy))
     };
-    Ok(view.node.facts.volumes.iter().filter(is_used).cloned().collect())
+    Ok(node.facts.volumes.iter().filter_map(used).collect())
 }
 
 fn sentence(view: &NodeView) -> String {
@@ -191,7 +204,6 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
         views.push(get_node(client, node.clone()).await?);
     }
     for (name, view) in nodes.iter().zip(views) {
-        let volumes = used_volumes(client, &view).await?;
         client.change(Request::RemoveNode { node: view.node.id.to_string(), force }).await?;
         if !session.global.json {
             output::step(name);
@@ -204,12 +216,16 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
                 rows::pairs(&spec.labels)
             ));
         }
-        for volume in volumes {
-            output::warn(format!(
-                "volume {volume} was on {name}, whose disk still has it. What mounts it waits for orchctl volume set-home \
-                 {volume} NODE, and then starts with what that node has; to bring its files there first: orchctl \
-                 volume restore {volume} --to NODE. Not so where each replica has its own copy: orchctl why SERVICE"
-            ));
+        // Only its removal makes it the home of some. That is done, whatever becomes of this question.
+        for (volume, is_copy) in used_volumes(client, &view.node).await.unwrap_or_default() {
+            let advice = match is_copy {
+                true => "Its replica waits: orchctl why SERVICE".to_owned(),
+                false => format!(
+                    "What mounts it waits for orchctl volume set-home {volume} NODE, and then starts with what that \
+                     node has; to bring its files there first: orchctl volume restore {volume} --to NODE"
+                ),
+            };
+            output::warn(format!("volume {volume} was on {name}, whose disk still has it. {advice}"));
         }
         if view.tasks.iter().any(Task::may_have_container) && view.node.state == NodeState::Ready {
             output::warn(format!(

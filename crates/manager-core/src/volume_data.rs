@@ -11,7 +11,7 @@ use model::{
     item::ItemKind,
     node::NodeClass,
     request::{ApiError, ErrorCode, ExecPlace},
-    service::{Mode, Service, Slot},
+    service::{Service, Slot},
     task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, Volume, VolumeSpec},
 };
@@ -78,11 +78,20 @@ impl Manager {
         }
         // Whoever names an empty one wants the files.
         work.hook = work.hook.take().filter(|hook| !hook.is_empty());
+        let has_copies = self.has_copies(volume);
         let on = match &work.node {
             Some(node) => self.store.resolve_node(node)?.id,
+            // The one whose replica runs is the least likely to be meant.
+            None if has_copies && matches!(work.task, DataTask::Restore { .. }) => {
+                let message =
+                    format!("several nodes have their own volume \"{volume}\": say which with --to NODE");
+                return Err(conflict(message));
+            }
             None => self.node_with(volume, work)?,
         };
-        let home = if work.task == DataTask::Backup { self.node_with(volume, work).ok() } else { None };
+        let is_of_home = work.task == DataTask::Backup && !has_copies;
+        let home = if is_of_home { self.node_with(volume, work).ok() } else { None };
+        work.order.get_or_insert_default().copy = has_copies.then_some(on);
         if self.store.node(home.unwrap_or(on)).is_none() {
             return Err(conflict(format!(
                 "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE. \
@@ -169,6 +178,17 @@ impl Manager {
         }
     }
 
+    /// Whether a volume has no home, and several nodes have a copy of which none is known to be an
+    /// older one.
+    pub(crate) fn has_copies(&self, volume: &str) -> bool {
+        let holders = || self.store.nodes().filter(|node| node.facts.volumes.contains(volume)).count();
+        self.store.cluster().is_some_and(|cluster| !cluster.settings.volume_homes.contains_key(volume))
+            && match self.store.last_written_on(volume).len() {
+                0 => holders() > 1,
+                written => written > 1,
+            }
+    }
+
     pub(crate) fn plan(&self, volume: &str) -> Option<&BackupPlan> {
         self.volume(volume)?.spec.backup.as_ref()
     }
@@ -224,14 +244,10 @@ impl Manager {
                 let names: Vec<String> = nodes.into_iter().map(|node| self.node_name(node)).collect();
                 let names = names.join(" and ");
                 // A home would stop all of their replicas but one.
-                let has_copy_each = |it: &&Service| {
-                    let is_spread = it.spec.template.placement.max_per_node == 1 && it.job.is_none();
-                    is_spread && matches!(it.spec.mode, Mode::Replicated(2..)) && writes(it, volume)
-                };
-                let advice = match self.store.services().find(has_copy_each).map(|it| &it.spec.name) {
+                let advice = match self.with_copy_each(volume) {
                     Some(service) => format!(
-                        "each replica of service {service} has its own, which cannot be moved; for other work name \
-                         one with --node"
+                        "each replica of service {service} has its own, which cannot be moved or backed up by a \
+                         schedule; for other work name one with --node"
                     ),
                     None => format!(
                         "name the one that is meant, or make it the home: orchctl volume set-home {volume} NODE"
@@ -240,6 +256,13 @@ impl Manager {
                 Err(conflict(format!("nodes {names} each have a volume \"{volume}\": {advice}")))
             }
         }
+    }
+
+    /// The name of a service whose replicas write to a copy each.
+    pub(crate) fn with_copy_each(&self, volume: &str) -> Option<&str> {
+        let mut writers =
+            self.store.services_with(volume).filter(|it| it.job.is_none() && writes(it, volume));
+        writers.find(|it| it.spec.has_a_node_each()).map(|it| &*it.spec.name)
     }
 
     /// Replicas that run with a volume.
@@ -346,9 +369,9 @@ impl Manager {
         let repository = self.unseal(secret, secret.newest().number);
         let repository = repository.map_err(|error| conflict(format!("secret {name}: {error}")))?;
         // Copies that somebody asked for remove no others.
-        let DataOrder { keep, verify, .. } = work.order.take().unwrap_or_default();
+        let DataOrder { keep, verify, copy, .. } = work.order.take().unwrap_or_default();
         let (volume, at) = (volume.to_owned(), Some(self.cluster_time()));
-        work.order = Some(DataOrder { volume, repository, keep, verify, is_failover: false, at });
+        work.order = Some(DataOrder { volume, repository, keep, verify, is_failover: false, at, copy });
         Ok(exec)
     }
 }

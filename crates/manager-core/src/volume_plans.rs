@@ -92,6 +92,15 @@ impl Manager {
             if !schedule.is_empty() {
                 let next = Schedule::parse(schedule, zone).map_err(wrong)?.next(self.cluster_time());
                 next.ok_or_else(|| wrong(("schedule", "its time never comes".into())))?;
+                let name = &spec.name;
+                let is_new = self.plan(name).is_none_or(|plan| plan.schedule.is_empty());
+                if let Some(service) = self.with_copy_each(name).filter(|_| is_new && self.has_copies(name)) {
+                    let message = format!(
+                        "each replica of service {service} has its own copy, and a schedule is for one: have a timer \
+                         run `orchctl volume backup {name} --node NODE` for each"
+                    );
+                    return Err(wrong(("schedule", message)));
+                }
             }
             if hook.is_some() || verify.is_some() {
                 let service = self.store.resolve_service(&spec.service)?;

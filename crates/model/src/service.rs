@@ -152,6 +152,14 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// Whether it has several tasks, or may have, and never two on one node.
+    pub fn has_a_node_each(&self) -> bool {
+        match self.mode {
+            Mode::Global => true,
+            Mode::Replicated(count) => count > 1 && self.template.placement.max_per_node == 1,
+        }
+    }
+
     /// Whether its replicas of this template are work that is repeated after the restart delay.
     /// What has ports or checks is a server, which is not meant to end.
     pub fn repeats(&self, template: &TaskTemplate) -> bool {

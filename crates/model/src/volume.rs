@@ -515,6 +515,10 @@ pub struct DataOrder {
     /// The time that a snapshot gets. Their order decides which is restored and which are removed,
     /// so it is not left to the clocks of nodes.
     pub at: Option<ClusterTime>,
+    /// The node, where several have a copy of their own: its snapshots are counted by themselves,
+    /// and the [`LATEST`] is none of another copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<NodeId>,
 }
 
 /// A volume's data at some time, in the repository.

@@ -78,6 +78,9 @@ impl Site {
             "echo row > /raw/row; sleep 1000000",
         ];
         self.create("reader", 1, &use_it);
+        let planned = ctl.say(&["volume", "set", "raw", "--backup", "0 2 1 1 *"]);
+        assert!(planned.code == 0 && planned.err.contains("fail without a --hook"), "{planned:?}");
+        self.ok(&["volume", "set", "raw", "--no-backup"]);
         let owner = run(host.command("stat").args(["-c", "%u %a", place])).expect("it is there");
         assert_eq!(owner.trim(), "1001 750", "its owner and rights stay as they are");
         let refused = ctl.say(&["volume", "rm", "raw", "--confirm", "raw"]);
@@ -461,6 +464,26 @@ fn backup_whose_data_the_repository_lacks_has_failed_and_removes_no_other() {
     assert!(said.code == 1 && said.err.contains("lacks data"), "{said:?}");
     let listed = site.ok(&["volume", "snapshots", "rows"]);
     assert_eq!((listed.matches("of a hook").count(), listed.matches("failed").count()), (3, 1), "{listed}");
+}
+
+#[test]
+fn each_replica_s_copy_has_snapshots_of_its_own() {
+    if !can_run("nodes: snapshots of copies", &[&LAB[..], &[Need::Restic]].concat()) {
+        return;
+    }
+    let site = Site { cluster: Cluster::start(Plan::lab(1, 2)).expect("a manager and two nodes") };
+    site.cluster.load(&shell_archive().expect("an image with a shell")).expect("loaded");
+    let own = ["--replicas-max-per-node", "1", "--mount", "type=volume,src=rows,dst=/data"];
+    site.create("db", 2, &[&own[..], &["--stop-grace-period", "1s", SHELL, "sh", "-c", WRITER]].concat());
+    let directory = tempfile::tempdir().expect("a directory");
+    site.with_repository(directory.path());
+    site.ok(&["volume", "set", "rows", "--keep", "1"]);
+    let nodes = [0, 1].map(|node| site.cluster.node(node).name());
+    let ask = |words: &[&str]| site.cluster.ctl().json(&[&["volume"], words].concat()).expect("it is done");
+    let [first, _] = nodes.map(|node| ask(&["backup", "rows", "--node", node]));
+    let restored = ask(&["restore", "rows", "--to", nodes[0], "--confirm", "rows"]);
+    let id = |answer: &serde_json::Value| answer["snapshot"].as_str().expect("an id")[..8].to_owned();
+    assert_eq!(id(&restored), id(&first));
 }
 
 #[test]

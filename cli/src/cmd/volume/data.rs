@@ -171,7 +171,8 @@ pub(super) async fn restore(
     let node = place.node;
     if is_elsewhere {
         output::note(format!(
-            "services that ran on another node use it after: orchctl volume set-home {name} {node}"
+            "services that ran on another node use it after: orchctl volume set-home {name} {node}. Not so where \
+             each replica has its own copy"
         ));
     }
     session.print(&restored, || {
@@ -221,6 +222,17 @@ pub(super) async fn set(session: &Session, client: &Client, set: VolumeSet) -> R
         }
     };
     let (name, plan) = (&spec.name, spec.backup.clone().unwrap_or_default());
+    // Only its node knows how it was made.
+    let inspect = DataWork { task: DataTask::Inspect, ..DataWork::default() };
+    if spec.scheduled().is_some_and(|plan| plan.hook.is_none())
+        && let Ok(Ok((VolumeFacts { made, .. }, _))) =
+            tokio::time::timeout(HEARD_WITHIN, ask(session, client, name, inspect, None)).await
+        && (made.driver != "local" || !made.options.is_empty())
+    {
+        output::warn(format!(
+            "volume {name} was made with a directory, options or a driver: its backups fail without a --hook"
+        ));
+    }
     session.print(&spec, || {
         let BackupPlan { schedule, zone, keep, hook, verify } = &plan;
         let when = match &**schedule {

@@ -14,7 +14,7 @@ use model::{
     service::{Mode, ServiceSpec},
     session::AgentMessage,
     task::{DesiredState, Task, TaskState},
-    volume::{DataTask, DataWork, MoveStep, Snapshot, VolumeMove, VolumeSpec},
+    volume::{BackupPlan, DataTask, DataWork, MoveStep, Snapshot, VolumeMove, VolumeSpec},
 };
 
 use crate::{
@@ -219,6 +219,31 @@ fn move_of_a_volume_that_two_nodes_have_says_how_to_name_its_home() {
     world.admin(Request::CreateService(each.into()));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("either may be meant").message;
     assert!(refused.contains("service each has its own") && !refused.contains("set-home"), "{refused}");
+}
+
+#[test]
+fn copies_of_replicas_take_no_schedule_and_a_restore_names_its_node() {
+    let (mut world, _) = world(314);
+    let db = world.store(ONE).service_by_name("db").expect("known").clone();
+    let mut each = (*db.spec).clone();
+    (each.mode, each.template.placement.max_per_node) = (Mode::Replicated(2), 1);
+    world.admin(Request::UpdateService { service: "db".into(), expected: db.generation, spec: each.into() });
+    world.until("both run", |world| world.store(ONE).last_written_on("data").len() == 2);
+    let backup = Some(BackupPlan { schedule: "0 2 * * *".into(), ..BackupPlan::default() });
+    let planned =
+        Request::put(Object::Volume(VolumeSpec { backup, ..volume_plans::volume(&world).spec }.into()));
+    let refused = world.insist(admin(), planned).expect_err("it would fail each time");
+    assert!(refused.message.contains("a schedule is for one"), "{refused}");
+
+    // As when the replica with the damaged copy does not run.
+    world.admin(Request::ScaleServices(vec![("db".into(), 1)]));
+    world.run_for(std::time::Duration::from_secs(5));
+    let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
+    let exec =
+        Exec { work: Work::Data(Box::new(DataWork { task, ..DataWork::default() })), ..Exec::default() };
+    let restore = Request::Exec { of: "data".into(), exec: Box::new(exec) };
+    let refused = world.insist(admin(), restore).expect_err("the sound copy would be replaced");
+    assert!(refused.message.contains("--to NODE"), "{refused}");
 }
 
 #[test]
