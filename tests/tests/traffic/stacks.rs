@@ -266,8 +266,8 @@ fn begin(site: &Site, words: &[&str], text: &str) -> (Child, impl Iterator<Item 
 fn a_deployment_waits_for_a_new_migration_and_for_the_release_behind_one() {
     let Some(site) = Site::start("one migration after the other", 1) else { return };
     let text = |version: u8| {
-        let own = format!("image: {MIMIC_1}, environment: [V={version}]");
-        let order = "deploy: { update_config: { order: stop-first, monitor: 1s } }";
+        let own = format!("image: {MIMIC_1}, environment: [V={version}, MIMIC_IGNORE_TERM=1]");
+        let order = "stop_grace_period: 3s, deploy: { update_config: { order: stop-first, monitor: 1s } }";
         let after = "depends_on: { migrate: { condition: service_completed_successfully } }";
         match version {
             0 => format!("services: {{ web: {{ {own}, {order} }} }}"),
@@ -295,7 +295,7 @@ fn a_deployment_waits_for_a_new_migration_and_for_the_release_behind_one() {
     })
     .expect("it runs");
     let status = site.ok(&["deploy", "status", "app_web"]);
-    assert!(status.contains("1 replicas run it"), "its release has not waited for this one too: {status}");
+    assert!(status.contains("1 of them healthy"), "its release has not waited for this one too: {status}");
     end(&site, "app_migrate");
     let rest: Vec<String> = said.collect();
     assert!(next.wait().expect("it ends").success(), "{rest:?}");
