@@ -298,7 +298,7 @@ pub async fn work(
                 made.snapshot = patiently(&to, marking).await??;
             }
             if *keep > 0 {
-                remove_older(ready, &made.snapshot, &to).await?;
+                remove_older(ready, &to).await?;
             }
             answer(&to, &made).await
         }
@@ -349,17 +349,17 @@ pub async fn work(
     }
 }
 
-/// Removes the snapshots that the `newest` one makes surplus, or says why they stay.
+/// Removes the snapshots that a new one makes surplus, or says why they stay.
 ///
 /// # Errors
-/// The repository lacks data, maybe of the newest one.
-async fn remove_older(ready: &Ready, newest: &str, to: &ToClient<'_>) -> Result<(), Cut> {
+/// The repository lacks data, maybe of the new one.
+async fn remove_older(ready: &Ready, to: &ToClient<'_>) -> Result<(), Cut> {
     let Ready { restic, volume, keep, .. } = ready;
     let removed = match patiently(to, restic.is_complete()).await? {
         Ok(true) => patiently(to, restic.keep(*keep)).await?,
         Ok(false) => {
-            // Else it would be the one that is restored.
-            let _ = patiently(to, restic.unverified(newest)).await?;
+            // The new one stays the latest: the damage may be another volume's, and a restore that
+            // fails is better than one of old data.
             return Err(Cut::Over(
                 "the repository lacks data that snapshots need, maybe the new one; none was removed. `restic \
                  check` says which, and how to repair it"

@@ -463,7 +463,7 @@ fn backup_whose_data_the_repository_lacks_has_failed_and_removes_no_other() {
     let said = site.cluster.ctl().say(&["volume", "backup", "rows"]);
     assert!(said.code == 1 && said.err.contains("lacks data"), "{said:?}");
     let listed = site.ok(&["volume", "snapshots", "rows"]);
-    assert_eq!((listed.matches("of a hook").count(), listed.matches("failed").count()), (3, 1), "{listed}");
+    assert_eq!((listed.matches("of a hook").count(), listed.matches("failed").count()), (3, 0), "{listed}");
 }
 
 #[test]
