@@ -1,12 +1,16 @@
 //! Keeps a deployment's services in step with the jobs that run before them.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use model::{
-    job::JobState,
+    id::ServiceId,
+    node::NodeState,
     request::{ApiError, ErrorCode, Preview, Request},
     service::{Service, ServiceSpec},
-    task::TaskState,
+    task::{Task, TaskState},
 };
 
 use super::plan::{Change, Plan, Present, ServicePlan};
@@ -15,8 +19,11 @@ use crate::{
     cmd::item::if_there,
     exit::{Code, Failure},
     output::{self, progress::Progress},
-    wait::{self, Target, converge::Expected},
+    wait,
 };
+
+/// A release that a job has held back stops its first replica by then.
+const NO_STOP_FOR: Duration = Duration::from_secs(2);
 
 /// A migration must not run days before the service that needs it gets its release.
 ///
@@ -55,8 +62,8 @@ pub(super) async fn no_job_runs_ahead(
     Ok(())
 }
 
-/// Waits for the running jobs that the plan replaces and a service needs, and says whether there
-/// was one. A migration that is stopped midway may leave a schema that no release fits.
+/// Waits for the running jobs that the plan replaces and a service needs, and says whether it
+/// has waited. A migration that is stopped midway may leave a schema that no release fits.
 ///
 /// # Errors
 /// Those of the wait; exit 5 in its place with `detach`.
@@ -92,34 +99,33 @@ pub(super) async fn await_replaced_jobs(
             {
                 return Err(unchanged(failure));
             }
-            await_releases_after(client, name, present).await.map_err(unchanged)?;
+            has_waited = true;
+        }
+        let needs_it = |other: &&Service| !detach && other.is_rolling() && other.spec.needs.contains(name);
+        for Service { id, spec, .. } in present.services.iter().filter(needs_it) {
+            let what = format!("the stop of a replica of {}", spec.name);
+            wait::bounded(client, &what, await_stops(client, *id)).await.map_err(unchanged)?;
             has_waited = true;
         }
     }
     Ok(has_waited)
 }
 
-/// Waits for the releases that a job has held back, if it is complete. They stop replicas at once,
-/// whose successors would have to wait for the whole of the next job.
-async fn await_releases_after(client: &Client, job: &str, present: &Present) -> Result<(), Failure> {
-    let Some((view, index)) = if_there(wait::view(client, job.to_owned()).await)? else { return Ok(()) };
-    if view.service.job.is_none_or(|job| job.state != JobState::Complete) {
-        return Ok(());
-    }
-    let held =
-        present.services.iter().filter(|it| it.is_rolling() && it.spec.needs.iter().any(|name| name == job));
-    for Service { id, spec, rollout, .. } in held {
-        let (what, mut progress) = (format!("the release of service {}", spec.name), Progress::new(true));
-        output::note(format!("{what} has waited for job {job}; waiting for its end"));
-        let mut target =
-            [Target { id: *id, name: spec.name.clone(), expected: Expected::again(rollout.clone()) }];
-        let ended =
-            wait::bounded(client, &what, wait::services(client, &mut target, index, &mut progress)).await;
-        // This deployment may be the remedy for one that fails.
-        ended
-            .err()
-            .filter(|it| [Code::DEADLINE, Code::INTERRUPTED].contains(&it.code))
-            .map_or(Ok(()), Err)?;
+/// Waits until a service's release has no replica stopping. Its successor would have to wait for the
+/// whole of the next job; the replicas after it stay as they are meanwhile.
+async fn await_stops(client: &Client, id: ServiceId) -> Result<(), Failure> {
+    let mut last = Instant::now();
+    while last.elapsed() < NO_STOP_FOR {
+        let Some((view, _)) = if_there(wait::view(client, id.to_string()).await)? else { break };
+        let answers = |id| {
+            view.nodes.iter().any(|it| Some(it.id) == id && it.state != NodeState::Down && !it.engine_down)
+        };
+        let stops =
+            |task: &Task| !task.desired.has_container() && task.may_have_container() && answers(task.node);
+        if view.tasks.iter().any(stops) {
+            last = Instant::now();
+        }
+        tokio::time::sleep(NO_STOP_FOR / 10).await;
     }
     Ok(())
 }
