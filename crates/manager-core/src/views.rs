@@ -265,7 +265,8 @@ impl Manager {
         let person = Person { store: &self.store, identity, roles: &roles(&self.store, identity)? };
         let is_readable = |task: &&Task| {
             let node = task.node.and_then(|node| self.store.node(node));
-            self.agent_of(task.node).is_some() && node.is_some_and(|node| person.searches(service, node))
+            self.agent_of(task.node).is_some()
+                && node.is_some_and(|node| node.facts.engine_ok && person.searches(service, node))
         };
         let replaced = |task: &&Task| !task.desired.has_container() && task.observed.attempt > 0;
         let tasks = self.store.tasks_of_service(service.id).filter(replaced).filter(is_readable);
