@@ -228,17 +228,25 @@ fn short(id: &str) -> &str {
 }
 
 fn choose(listed: Listed, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
-    let Listed { snapshots: mut all, unreadable, of_other_copies } = listed;
-    all.retain(|snapshot| wanted != LATEST || !of_other_copies.contains(&snapshot.id));
+    let Listed { snapshots: mut all, unreadable, copies } = listed;
     if let Some(why) = unreadable.filter(|_| wanted == LATEST) {
         return Err(Cut::Over(format!(
             "a snapshot that may be the newest cannot be read; name another one with --snapshot ({why})"
         )));
     }
+    let is_of_other = |snapshot: &Snapshot| copies.get(&snapshot.id) == Some(&false);
+    if wanted == LATEST && chosen(&all, wanted).is_some_and(is_of_other) {
+        all.retain(|snapshot| !is_of_other(snapshot));
+        // One of the time of a single copy may be far older than what is meant.
+        if chosen(&all, wanted).is_none_or(|own| !copies.contains_key(&own.id)) {
+            return Err(Cut::Over(format!(
+                "the newest snapshot is of another node's copy; name one with --snapshot: orchctl volume snapshots {volume}"
+            )));
+        }
+    }
     let which = match wanted {
         LATEST if all.iter().any(|snapshot| !snapshot.foreign) => "but those whose verification failed",
         LATEST if !all.is_empty() => "but those of another cluster; name one with --snapshot",
-        LATEST if !of_other_copies.is_empty() => "of this node's copy; name another one's with --snapshot",
         _ => wanted,
     };
     let missing =

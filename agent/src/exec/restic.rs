@@ -1,7 +1,7 @@
 //! Restic as this node has it: the program that keeps snapshots in a repository, encrypted and without keeping the same bytes twice.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::ErrorKind,
     path::{Path, PathBuf},
     process::{Output, Stdio},
@@ -103,8 +103,8 @@ pub struct Listed {
     pub snapshots: Vec<Snapshot>,
     /// What restic says of those that it cannot read, which may be of any volume.
     pub unreadable: Option<String>,
-    /// The ids of those that are of another node's copy.
-    pub of_other_copies: BTreeSet<String>,
+    /// The ids of those that are of one copy among several, each with whether that is this node's.
+    pub copies: BTreeMap<String, bool>,
 }
 
 #[derive(Deserialize)]
@@ -201,11 +201,12 @@ impl Restic {
             Snapshot { id, time, host: hostname, dump: has(DUMP), verified, foreign, partial: has(PARTIAL) }
         };
         let (found, unreadable) = self.found().await?;
-        let is_other =
-            |tag: &String| tag.starts_with(COPY) && self.copy.as_ref().is_some_and(|own| own != tag);
-        let others = found.iter().filter(|found| found.tags.iter().any(is_other));
-        let of_other_copies = others.map(|found| found.id.clone()).collect();
-        Ok(Listed { snapshots: found.into_iter().map(snapshot).collect(), unreadable, of_other_copies })
+        let copy = |found: &Found| {
+            let tag = found.tags.iter().find(|tag| tag.starts_with(COPY))?;
+            Some((found.id.clone(), self.copy.as_ref() == Some(tag)))
+        };
+        let copies = found.iter().filter_map(copy).collect();
+        Ok(Listed { snapshots: found.into_iter().map(snapshot).collect(), unreadable, copies })
     }
 
     async fn found(&self) -> Result<(Vec<Found>, Option<String>), String> {

@@ -131,7 +131,7 @@ async fn change(
         output::note(format!("{host} is down: what still runs there stops when it is back"));
     }
     if drains {
-        for (volume, is_copy) in used_volumes(client, &view.node).await? {
+        for (volume, is_copy) in used_volumes(client, &view).await? {
             output::note(match is_copy {
                 true => format!("the copy of volume {volume} stays on {host}, and its replica waits for it"),
                 false => format!(
@@ -164,7 +164,10 @@ async fn wait_until_empty(
 
 /// The volumes of a node that services wait for when it is drained or gone, each with whether that
 /// is one replica's own copy.
-async fn used_volumes(client: &Client, node: &Node) -> Result<Vec<(String, bool)>, Failure> {
+async fn used_volumes(
+    client: &Client,
+    NodeView { node, tasks, .. }: &NodeView,
+) -> Result<Vec<(String, bool)>, Failure> {
     if node.facts.volumes.is_empty() {
         return Ok(Vec::new());
     }
@@ -172,7 +175,8 @@ async fn used_volumes(client: &Client, node: &Node) -> Result<Vec<(String, bool)
     let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
     let used = |volume: &String| {
         // Of a global service's volume, and of a cache, every node has its own.
-        let specs = services.iter().map(|row| &row.service.spec).filter(|spec| spec.mode != Mode::Global);
+        let ran = services.iter().filter(|row| tasks.iter().any(|task| task.service == row.service.id));
+        let specs = ran.map(|row| &row.service.spec).filter(|spec| spec.mode != Mode::Global);
         let mut users =
             specs.filter(|spec| spec.template.container.volumes().any(|it| it == volume)).peekable();
         let is_copy = match homes.get(volume) {
@@ -217,7 +221,7 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
             ));
         }
         // Only its removal makes it the home of some. That is done, whatever becomes of this question.
-        for (volume, is_copy) in used_volumes(client, &view.node).await.unwrap_or_default() {
+        for (volume, is_copy) in used_volumes(client, &view).await.unwrap_or_default() {
             let advice = match is_copy {
                 true => "Its replica waits: orchctl why SERVICE".to_owned(),
                 false => format!(

@@ -11,7 +11,7 @@ use model::{
     item::ItemKind,
     node::NodeClass,
     request::{ApiError, ErrorCode, ExecPlace},
-    service::{Service, Slot},
+    service::{Mode, Service, Slot},
     task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, Volume, VolumeSpec},
 };
@@ -78,11 +78,12 @@ impl Manager {
         }
         // Whoever names an empty one wants the files.
         work.hook = work.hook.take().filter(|hook| !hook.is_empty());
-        let has_copies = self.has_copies(volume);
+        let (has_copies, is_restore) =
+            (self.has_copies(volume), matches!(work.task, DataTask::Restore { .. }));
         let on = match &work.node {
             Some(node) => self.store.resolve_node(node)?.id,
             // The one whose replica runs is the least likely to be meant.
-            None if has_copies && matches!(work.task, DataTask::Restore { .. }) => {
+            None if has_copies && is_restore => {
                 let message =
                     format!("several nodes have their own volume \"{volume}\": say which with --to NODE");
                 return Err(conflict(message));
@@ -91,7 +92,7 @@ impl Manager {
         };
         let is_of_home = work.task == DataTask::Backup && !has_copies;
         let home = if is_of_home { self.node_with(volume, work).ok() } else { None };
-        work.order.get_or_insert_default().copy = has_copies.then_some(on);
+        work.order.get_or_insert_default().copy = (has_copies || is_restore).then_some(on);
         if self.store.node(home.unwrap_or(on)).is_none() {
             return Err(conflict(format!(
                 "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE. \
@@ -178,14 +179,21 @@ impl Manager {
         }
     }
 
-    /// Whether a volume has no home, and several nodes have a copy of which none is known to be an
-    /// older one.
+    /// Whether a volume has no home, and is a copy for each replica of a service, or was. Not one
+    /// that a job has looked at on a second node.
     pub(crate) fn has_copies(&self, volume: &str) -> bool {
-        let holders = || self.store.nodes().filter(|node| node.facts.volumes.contains(volume)).count();
+        let is_spread = |Service { spec, .. }: &Service| {
+            let is_stopped = spec.mode == Mode::Replicated(0) && spec.template.placement.max_per_node == 1;
+            spec.has_a_node_each() || is_stopped
+        };
+        let was_spread = || {
+            self.volume(volume).is_some_and(|known| known.spec.written_on.is_none())
+                && self.store.nodes().filter(|node| node.facts.volumes.contains(volume)).count() > 1
+        };
         self.store.cluster().is_some_and(|cluster| !cluster.settings.volume_homes.contains_key(volume))
             && match self.store.last_written_on(volume).len() {
-                0 => holders() > 1,
-                written => written > 1,
+                0 => was_spread(),
+                written => written > 1 && self.writers_of(volume).any(is_spread),
             }
     }
 
@@ -260,9 +268,12 @@ impl Manager {
 
     /// The name of a service whose replicas write to a copy each.
     pub(crate) fn with_copy_each(&self, volume: &str) -> Option<&str> {
-        let mut writers =
-            self.store.services_with(volume).filter(|it| it.job.is_none() && writes(it, volume));
-        writers.find(|it| it.spec.has_a_node_each()).map(|it| &*it.spec.name)
+        self.writers_of(volume).find(|it| it.spec.has_a_node_each()).map(|it| &*it.spec.name)
+    }
+
+    /// The services that write to a volume, without jobs.
+    fn writers_of<'s>(&'s self, volume: &str) -> impl Iterator<Item = &'s Service> {
+        self.store.services_with(volume).filter(move |it| it.job.is_none() && writes(it, volume))
     }
 
     /// Replicas that run with a volume.

@@ -515,8 +515,8 @@ pub struct DataOrder {
     /// The time that a snapshot gets. Their order decides which is restored and which are removed,
     /// so it is not left to the clocks of nodes.
     pub at: Option<ClusterTime>,
-    /// The node, where several have a copy of their own: its snapshots are counted by themselves,
-    /// and the [`LATEST`] is none of another copy.
+    /// The node. Of a backup only where several have a copy of their own: its snapshots are then
+    /// counted by themselves, and are the [`LATEST`] for no other node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<NodeId>,
 }

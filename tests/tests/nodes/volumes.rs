@@ -484,6 +484,10 @@ fn each_replica_s_copy_has_snapshots_of_its_own() {
     let restored = ask(&["restore", "rows", "--to", nodes[0], "--confirm", "rows"]);
     let id = |answer: &serde_json::Value| answer["snapshot"].as_str().expect("an id")[..8].to_owned();
     assert_eq!(id(&restored), id(&first));
+    // Also when nothing but the snapshots tells of several.
+    site.ok(&["service", "rm", "db"]);
+    site.ok(&["volume", "rm", "rows", "--node", nodes[0], "--confirm", "rows"]);
+    assert_eq!(id(&ask(&["restore", "rows", "--to", nodes[0]])), id(&first));
 }
 
 #[test]

@@ -235,15 +235,16 @@ fn copies_of_replicas_take_no_schedule_and_a_restore_names_its_node() {
     let refused = world.insist(admin(), planned).expect_err("it would fail each time");
     assert!(refused.message.contains("a schedule is for one"), "{refused}");
 
-    // As when the replica with the damaged copy does not run.
-    world.admin(Request::ScaleServices(vec![("db".into(), 1)]));
-    world.run_for(std::time::Duration::from_secs(5));
     let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
     let exec =
         Exec { work: Work::Data(Box::new(DataWork { task, ..DataWork::default() })), ..Exec::default() };
     let restore = Request::Exec { of: "data".into(), exec: Box::new(exec) };
-    let refused = world.insist(admin(), restore).expect_err("the sound copy would be replaced");
-    assert!(refused.message.contains("--to NODE"), "{refused}");
+    for (replicas, has_copies) in [(2, true), (0, true), (1, false)] {
+        world.admin(Request::ScaleServices(vec![("db".into(), replicas)]));
+        world.run_for(std::time::Duration::from_secs(5));
+        let asks = world.insist(admin(), restore.clone()).is_err_and(|it| it.message.contains("--to NODE"));
+        assert_eq!(asks, has_copies, "{replicas} replicas");
+    }
 }
 
 #[test]
