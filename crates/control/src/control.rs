@@ -120,12 +120,16 @@ impl Control {
         &mut self.fetches
     }
 
-    /// The nodes on which tasks stand by, some of them more than once.
-    pub fn standby_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.soft.standby.values().copied()
+    /// The nodes whose tasks may take the place of others, some of them more than once: tasks that
+    /// stand by, and replicas among which a scale-down is about to choose.
+    pub fn nodes_relied_on(&self, store: &Store) -> Vec<NodeId> {
+        let changed = self.services.keys().filter_map(|id| store.service(*id));
+        let shrinking = changed.filter(|service| reconcile::replicated::has_surplus(store, service));
+        let replicas = shrinking.flat_map(|service| store.replicas_of_service(service.id));
+        self.soft.standby.values().copied().chain(replicas.filter_map(|task| task.node)).collect()
     }
 
-    /// Says which of [these](Self::standby_nodes) are not heard now: no rollback relies on them.
+    /// Says which of [these](Self::nodes_relied_on) are not heard now.
     pub fn set_silent(&mut self, nodes: BTreeSet<NodeId>) {
         self.soft.silent = nodes;
     }
@@ -453,7 +457,7 @@ fn in_turn(
     store: &Store,
     services: &BTreeMap<ServiceId, u32>,
     slots: &BTreeSet<(ServiceId, Slot)>,
-    behind: &[ServiceId],
+    (behind, silent): (&[ServiceId], &BTreeSet<NodeId>),
 ) -> Vec<(ServiceId, Option<Slot>)> {
     let next = |(id, _): &&(ServiceId, Slot)| {
         slots.range((ServiceId(id.0.checked_add(1)?), Slot::Replica(0))..).next()
@@ -468,7 +472,7 @@ fn in_turn(
         let made: Vec<&Task> = store.replicas_of_service(id).filter(has_made).collect();
         let last = made.iter().map(|task| task.since).max()?;
         // Which slots stay after a scale-down is written down first.
-        reconcile::replicated::choose(store, service).is_none().then_some(())?;
+        reconcile::replicated::choose(store, service, silent).is_none().then_some(())?;
         Some(made.into_iter().map(move |task| (Some(last), Some(task.slot))).collect::<Vec<_>>())
     };
     let mut turns = Vec::new();
@@ -492,7 +496,7 @@ fn look(
     slots: &mut BTreeSet<(ServiceId, Slot)>,
 ) {
     let behind: Vec<ServiceId> = pass.soft.behind.keys().copied().collect();
-    for (id, ahead) in in_turn(pass.store, services, slots, &behind) {
+    for (id, ahead) in in_turn(pass.store, services, slots, (&behind, &pass.soft.silent)) {
         if pass.is_full() {
             return;
         }

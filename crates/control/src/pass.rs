@@ -72,7 +72,8 @@ pub(crate) struct Soft {
     pub(crate) kept: Vec<claims::Kept>,
     /// Where tasks stand by, as they were last seen.
     pub(crate) standby: BTreeMap<(ServiceId, Slot), NodeId>,
-    /// Those of their nodes that are not heard now, though they are not down yet.
+    /// Those of their nodes that are not heard now, though they are not down yet; and those of a
+    /// service that is scaled down.
     pub(crate) silent: BTreeSet<NodeId>,
     pub(crate) timers: BTreeSet<(ClusterTime, Key)>,
     /// The same by key: each has one timer at most.

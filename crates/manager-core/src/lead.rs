@@ -322,8 +322,8 @@ impl Manager {
         if busy || !due || self.space == SpaceState::Exhausted {
             return;
         }
-        let standby: Vec<NodeId> = lead.control.standby_nodes().collect();
-        let silent = standby.into_iter().filter(|node| self.is_silent(*node)).collect();
+        let nodes = lead.control.nodes_relied_on(&self.store);
+        let silent = nodes.into_iter().filter(|node| self.is_silent(*node)).collect();
         let Some(lead) = &mut self.lead else { return };
         lead.control.set_silent(silent);
         let plan = lead.control.decide(&self.store, now, &mut Ids(&mut self.rng));

@@ -55,7 +55,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     stack::follow(pass, service);
     // A change of the service begins at 0 again; a look that goes on has been through all its tasks.
     if resume == 0
-        && let Some(choice) = replicated::choose(store, service)
+        && let Some(choice) = replicated::choose(store, service, &pass.soft.silent)
     {
         pass.decisions.push(choice);
         return None;
@@ -100,7 +100,7 @@ pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
     match pass.store.service(id) {
         Some(service) if !service.removing && service.job.is_none() => {
             let gives_way = home::is_unused(pass.store, service, slot)
-                && replicated::choose(pass.store, service).is_some();
+                && replicated::choose(pass.store, service, &pass.soft.silent).is_some();
             if gives_way || slot::is_surplus(service, slot) {
                 return true;
             }

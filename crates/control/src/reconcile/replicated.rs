@@ -9,7 +9,10 @@
 //! the same data, are there after scaling down and up again. Only their replicas that wait and
 //! have no data to come back to go before those.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use model::{
     command::Decision,
@@ -31,17 +34,17 @@ pub(crate) fn kept_of_surplus(replicas: u32, number: u32) -> usize {
 }
 
 /// What has to be decided before a service that has too many replicas stops some, or one with
-/// volumes fills a new slot; `None`: its slots are the right ones.
-pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
+/// volumes fills a new slot; `None`: its slots are the right ones. `silent`: nodes that are not
+/// heard now.
+pub(crate) fn choose(store: &Store, service: &Service, silent: &BTreeSet<NodeId>) -> Option<Decision> {
     let Mode::Replicated(replicas) = service.spec.mode else { return None };
     // Managers of before do not know this decision: until the last one is upgraded the highest slots go.
     if store.has_old_manager() {
         return None;
     }
-    let is_left = |task: &Task| task.is_active() && is_surplus(service, task.slot);
     let best = match service.spec.template.container.volumes().next().is_some() {
         true => waiting_last(store, service).or_else(|| with_data(store, service))?,
-        false if store.tasks_of_service(service.id).any(is_left) => best_first(store, service, replicas),
+        false if has_surplus(store, service) => best_first(store, service, replicas, silent),
         false => return None,
     };
     let mut kept: BTreeSet<u32> = best.into_iter().take(replicas as usize).collect();
@@ -53,6 +56,11 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
     let is_new = vacant != service.vacant;
     let (service, expected) = (service.id, service.generation);
     is_new.then_some(Decision::KeepSlots { service, expected, vacant })
+}
+
+/// Whether a service has replicas in slots that are not its own any more.
+pub(crate) fn has_surplus(store: &Store, service: &Service) -> bool {
+    store.tasks_of_service(service.id).any(|task| task.is_active() && is_surplus(service, task.slot))
 }
 
 /// The slots of a service with volumes that is being scaled down, if one is to go before a higher
@@ -99,11 +107,20 @@ fn with_data(store: &Store, service: &Service) -> Option<Vec<u32>> {
     (is_needed && !unused.is_empty()).then(|| used.into_iter().chain(surplus).collect())
 }
 
+/// How a replica is; the least of several stays longest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Healthy,
+    /// Its node or engine has fallen silent since.
+    WasHealthy,
+    Unfit,
+}
+
 /// A slot that has a replica, as far as it matters for who stays: the least of several stays longest.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     has_no_node: bool,
-    unfit: bool,
+    fitness: Fitness,
     /// It has a release that is held, and is beyond the share of the canaries.
     is_ahead: bool,
     /// Its replica is the third one, say, of this service on its node. With `spread`, later
@@ -133,27 +150,33 @@ fn ahead(store: &Store, service: &Service, wanted: u32) -> BTreeSet<Slot> {
 }
 
 /// The slots that have a replica, the one that is given up last first.
-fn best_first(store: &Store, service: &Service, wanted: u32) -> Vec<u32> {
+fn best_first(store: &Store, service: &Service, wanted: u32, silent: &BTreeSet<NodeId>) -> Vec<u32> {
     let ahead = ahead(store, service, wanted);
-    let mut replicas: BTreeMap<u32, (bool, Option<NodeId>)> = BTreeMap::new();
+    let mut replicas: BTreeMap<u32, (Reverse<Fitness>, Option<NodeId>)> = BTreeMap::new();
     for task in store.replicas_of_service(service.id).filter(|task| task.is_active()) {
         let Slot::Replica(number) = task.slot else { continue };
+        let is_heard = has_engine(store, task) && task.node.is_some_and(|node| !silent.contains(&node));
+        let fitness = match (is_healthy(store, task), is_heard) {
+            (true, true) => Fitness::Healthy,
+            (true, false) => Fitness::WasHealthy,
+            (false, _) => Fitness::Unfit,
+        };
         // Of two in one slot the better one stands for it.
-        let replica = replicas.entry(number).or_default();
-        *replica = (is_healthy(store, task) && has_engine(store, task), task.node).max(*replica);
+        let own = (Reverse(fitness), task.node);
+        replicas.entry(number).and_modify(|other| *other = own.max(*other)).or_insert(own);
     }
-    let mut by_node: BTreeMap<Option<NodeId>, Vec<(bool, bool, u32)>> = BTreeMap::new();
-    for (number, (healthy, node)) in replicas {
-        by_node.entry(node).or_default().push((!healthy, ahead.contains(&Slot::Replica(number)), number));
+    let mut by_node: BTreeMap<Option<NodeId>, Vec<(Fitness, bool, u32)>> = BTreeMap::new();
+    for (number, (Reverse(fitness), node)) in replicas {
+        by_node.entry(node).or_default().push((fitness, ahead.contains(&Slot::Replica(number)), number));
     }
     let mut places = Vec::new();
     for (node, mut replicas) in by_node {
         replicas.sort_unstable();
         let tasks = node.map_or(0, |node| store.tasks_on_node(node).filter(|task| task.is_active()).count());
         let others = tasks.saturating_sub(replicas.len());
-        places.extend(replicas.into_iter().zip(1..).map(|((unfit, is_ahead, number), count)| Place {
+        places.extend(replicas.into_iter().zip(1..).map(|((fitness, is_ahead, number), count)| Place {
             has_no_node: node.is_none(),
-            unfit,
+            fitness,
             is_ahead,
             count: if node.is_none() { 0 } else { count },
             others,
@@ -172,7 +195,7 @@ fn best_first(store: &Store, service: &Service, wanted: u32) -> Vec<u32> {
             *count += 1;
             place.count = *count;
         }
-        places.sort_by_key(|place| (place.has_no_node, place.unfit, place.is_ahead, place.count));
+        places.sort_by_key(|place| (place.has_no_node, place.fitness, place.is_ahead, place.count));
     }
     places.into_iter().map(|place| place.number).collect()
 }

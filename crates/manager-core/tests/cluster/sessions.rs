@@ -455,6 +455,27 @@ fn a_node_that_has_never_reached_its_engine_serves_nothing_and_is_not_asked_for_
 }
 
 #[test]
+fn scaling_down_keeps_the_replica_whose_node_is_heard() {
+    let mut world = World::new(10);
+    world.join_node();
+    world.join_node();
+    world.create("web", 2);
+    world.until("they run", |world| settled(world, 2));
+    let first =
+        world.store(ONE).tasks().min_by_key(|task| task.slot).and_then(|task| task.node).expect("placed");
+    let change = NodeChange { class: Some(NodeClass::Workstation), ..NodeChange::default() };
+    world.admin(Request::UpdateNode { node: first.to_string(), change });
+    world.run_for(Duration::from_secs(1));
+    world.away.insert(first);
+    world.hang_up(first);
+    world.run_for(Duration::from_secs(1));
+    world.admin(Request::ScaleServices(vec![("web".into(), 1)]));
+    world.run_for(Duration::from_secs(1));
+    let kept = world.store(ONE).tasks().filter(|task| task.is_active());
+    assert_eq!(kept.map(|task| task.node == Some(first)).collect::<Vec<_>>(), [false]);
+}
+
+#[test]
 fn logs_name_a_stream_per_task() {
     let mut world = World::new(10);
     let node = world.join_node().to_string();
