@@ -257,7 +257,10 @@ fn is_done(task: &Task) -> bool {
 }
 
 fn has_failed(task: &Task) -> bool {
-    task.desired == DesiredState::Running && task.observed.state == TaskState::Failed
+    // A node that was left out as down may come back with a failure of the program's own.
+    let by_itself = task.observed.exit.as_ref().is_none_or(|exit| !exit.is_from_outside());
+    task.observed.state == TaskState::Failed
+        && (task.desired == DesiredState::Running || (matches!(task.slot, Slot::Node(_)) && by_itself))
 }
 
 fn completed(tasks: &SlotTasks<'_>) -> bool {
