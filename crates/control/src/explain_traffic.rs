@@ -24,7 +24,8 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
         routes::networks_of(store, service).map(|network| network.spec.name.as_str()).collect();
     let places = match (ports.is_empty(), names.is_empty()) {
         (false, true) => format!("port {}", ports.join(", ")),
-        (true, _) => format!("its name in network {}", names.join(", ")),
+        (true, true) => "its name in a network that it is leaving".to_owned(),
+        (true, false) => format!("its name in network {}", names.join(", ")),
         (false, false) => format!("port {} and its name in network {}", ports.join(", "), names.join(", ")),
     };
     lines.push(format!(

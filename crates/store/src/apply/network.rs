@@ -52,7 +52,8 @@ impl Writer<'_> {
             } else {
                 format!(
                     "service \"{user}\" has left network \"{name}\", but a rollback or tasks that are still \
-                     listed need it; that ends as further releases come, or with: {SETTLE} {user}"
+                     listed need it; that ends as further releases come, or, once all its replicas have left \
+                     it (orchctl why {user}), with: {SETTLE} {user}"
                 )
             }));
         }
