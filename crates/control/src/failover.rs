@@ -183,7 +183,12 @@ pub fn peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> {
     }
     let volume = service.spec.template.container.volumes().next().unwrap_or_default();
     // Its files are taken away, which reading them gives no right to.
-    if self::volume(store, volume).is_none_or(|volume| volume.spec.service != *name) {
+    // Under a new name it is the volume's only writer, and the managers let no guest declare this.
+    let is_its = |owner: &str| {
+        let is_gone = store.service_by_name(owner).is_none_or(|it| it.removing);
+        owner == name || (is_gone && service.spec.template.container.writes_volume(volume))
+    };
+    if !self::volume(store, volume).is_some_and(|volume| is_its(&volume.spec.service)) {
         return Err(format!("volume {volume} does not belong to service {name}"));
     }
     obstacle(store, service, volume).map_or(Ok(()), |why| Err(format!("service {name}: {why}")))?;

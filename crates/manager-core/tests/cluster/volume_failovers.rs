@@ -328,6 +328,22 @@ fn primary_gets_the_volume_of_its_secondary_when_its_lease_has_ended() {
 }
 
 #[test]
+fn secondary_under_a_new_name_takes_over() {
+    let (mut world, [_, other, _]) = pair(325, "db");
+    let [db, copy] =
+        ["db", "copy"].map(|name| world.store(ONE).service_by_name(name).expect("known").clone());
+    world.admin(Request::RemoveService("copy".into()));
+    world.until("it is gone", |world| world.store(ONE).service(copy.id).is_none());
+    world.admin(Request::CreateService(ServiceSpec { name: "spare".into(), ..(*copy.spec).clone() }.into()));
+    let mut spec = (*db.spec).clone();
+    spec.failover.iter_mut().for_each(|failover| failover.peer = "spare".into());
+    let expected = world.store(ONE).service(db.id).expect("known").generation;
+    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    runs_on(&mut world, "spare", other);
+    assert!(!why(&mut world).contains("could not take over"), "{}", why(&mut world));
+}
+
+#[test]
 fn primary_stays_stopped_when_its_node_is_back_during_the_hook() {
     let (mut world, [own, other, _]) = pair(326, "db");
     lose(&mut world, own);
