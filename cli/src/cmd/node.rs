@@ -131,10 +131,12 @@ async fn change(
         output::note(format!("{host} is down: what still runs there stops when it is back"));
     }
     if drains {
-        for (volume, is_copy) in used_volumes(client, &view).await? {
-            output::note(match is_copy {
-                true => format!("the copy of volume {volume} stays on {host}, and its replica waits for it"),
-                false => format!(
+        for (volume, used) in used_volumes(client, &view).await? {
+            output::note(match used {
+                Use::Copy => {
+                    format!("the copy of volume {volume} stays on {host}, and its replica waits for it")
+                }
+                Use::Home | Use::Failover(_) => format!(
                     "volume {volume} stays on {host}; to another node, with the services that use it: orchctl volume \
                      move {volume} --to NODE"
                 ),
@@ -162,31 +164,39 @@ async fn wait_until_empty(
     waited
 }
 
-/// The volumes of a node that services wait for when it is drained or gone, each with whether that
-/// is one replica's own copy.
-async fn used_volumes(
-    client: &Client,
-    NodeView { node, tasks, .. }: &NodeView,
-) -> Result<Vec<(String, bool)>, Failure> {
+/// How services use a volume of a node.
+enum Use {
+    /// They wait for it when the node is drained or gone.
+    Home,
+    /// It is one replica's own copy.
+    Copy,
+    /// This service goes on elsewhere when the node is gone.
+    Failover(String),
+}
+
+/// The volumes of a node that are in use there, or at home.
+async fn used_volumes(client: &Client, view: &NodeView) -> Result<Vec<(String, Use)>, Failure> {
+    let NodeView { node, tasks, .. } = view;
     if node.facts.volumes.is_empty() {
         return Ok(Vec::new());
     }
-    let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
+    let mut services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
+    // Of a global service's volume, and of a cache, every node has its own.
+    services.retain(|row| {
+        row.service.spec.mode != Mode::Global && tasks.iter().any(|task| task.service == row.service.id)
+    });
     let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
     let used = |volume: &String| {
-        // Of a global service's volume, and of a cache, every node has its own.
-        let ran = services.iter().filter(|row| tasks.iter().any(|task| task.service == row.service.id));
-        let specs = ran.map(|row| &row.service.spec).filter(|spec| spec.mode != Mode::Global);
-        let mut users =
-            specs.filter(|spec| spec.template.container.volumes().any(|it| it == volume)).peekable();
-        let is_copy = match homes.get(volume) {
-            Some(home) => (*home == node.id).then_some(false)?,
-            None => {
-                users.peek()?;
-                users.any(|spec| spec.has_a_node_each() && spec.template.container.writes_volume(volume))
-            }
-        };
-        Some((volume.clone(), is_copy))
+        let specs = services.iter().map(|row| &row.service.spec);
+        let users = specs.filter(|spec| spec.template.container.volumes().any(|it| it == volume));
+        let mut writers = users.clone().filter(|spec| spec.template.container.writes_volume(volume));
+        let home = homes.get(volume);
+        home.map_or(users.count() > 0, |home| *home == node.id).then_some(())?;
+        let special = writers.find_map(|spec| match &spec.failover {
+            Some(_) if spec.mode != Mode::Replicated(0) => Some(Use::Failover(spec.name.clone())),
+            _ => (home.is_none() && spec.has_a_node_each()).then_some(Use::Copy),
+        });
+        Some((volume.clone(), special.unwrap_or(Use::Home)))
     };
     Ok(node.facts.volumes.iter().filter_map(used).collect())
 }
@@ -221,10 +231,13 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
             ));
         }
         // Only its removal makes it the home of some. That is done, whatever becomes of this question.
-        for (volume, is_copy) in used_volumes(client, &view).await.unwrap_or_default() {
-            let advice = match is_copy {
-                true => "Its replica waits: orchctl why SERVICE".to_owned(),
-                false => format!(
+        for (volume, used) in used_volumes(client, &view).await.unwrap_or_default() {
+            let advice = match used {
+                Use::Copy => "Its replica waits: orchctl why SERVICE".to_owned(),
+                Use::Failover(service) => format!(
+                    "Service {service} fails over to other data (orchctl why {service}), unless it is scaled to 0"
+                ),
+                Use::Home => format!(
                     "What mounts it waits for orchctl volume set-home {volume} NODE, and then starts with what that \
                      node has; to bring its files there first: orchctl volume restore {volume} --to NODE"
                 ),

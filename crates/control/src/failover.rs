@@ -291,7 +291,13 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
             || store.tasks_of_service(other.id).any(Task::may_have_container)
     };
     let other = other_writers(store, service, volume).find(runs)?;
-    Some(format!("service {} may still write to volume {volume} there", other.spec.name))
+    let name = &other.spec.name;
+    Some(match other.job {
+        Some(_) => {
+            format!("job {name} writes to volume {volume} there, and has not ended: orchctl job rm {name}")
+        }
+        None => format!("service {name} may still write to volume {volume} there"),
+    })
 }
 
 /// That the lost node's data seems to be back, which is newer than any backup.
@@ -353,15 +359,22 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
         };
         return Some(format!("in {} s another node takes over with {with}", left.as_secs()));
     }
-    // That of an earlier outage would hide what is in the way now.
+    if let Err(why) = successor(store, &lost, &[]) {
+        // Its home is advised next to this.
+        let is_emptied = lost.to == FailoverTo::Secondary && store.node(lost.node).is_none();
+        let care = if is_emptied {
+            "; with another home it begins empty: save the secondary's data first"
+        } else {
+            ""
+        };
+        return Some(format!("no other node can take over: {why}{care}"));
+    }
+    // Not that of an earlier outage.
     let is_down = store.node(lost.node).is_some_and(|node| node.state == NodeState::Down);
     let is_of_now =
         |it: &VolumeMove| it.failover.as_ref().is_some_and(|it| !is_down || it.lost >= lost.since);
-    let failed = moving.filter(|moving| is_of_now(moving) && !moving.problem.is_empty());
-    if let Some(VolumeMove { to, problem, .. }) = failed {
-        return Some(format!("node {} could not take over: {problem}", node_name(store, *to)));
-    }
-    successor(store, &lost, &[]).err().map(|why| format!("no other node can take over: {why}"))
+    let VolumeMove { to, problem, .. } = moving.filter(|it| is_of_now(it) && !it.problem.is_empty())?;
+    Some(format!("node {} could not take over: {problem}", node_name(store, *to)))
 }
 
 fn last_try(moving: &VolumeMove) -> String {

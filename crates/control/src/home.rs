@@ -681,7 +681,8 @@ pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, vol
     let node = nodes.find(|node| is_same_machine(node) && !tried.is_some_and(|it| may_be_tried(node, it)))?;
     let (name, id) = (&node.facts.hostname, node.id);
     Some(format!(
-        "a new node {name} has a volume {volume} too; to go on with that: orchctl volume set-home {volume} {id}"
+        "a new node {name} has a volume {volume} too; if that is the lost machine and no older copy, go \
+         on with it: orchctl volume set-home {volume} {id}"
     ))
 }
 
