@@ -92,6 +92,9 @@ fn each_role_may_do_its_own_and_nothing_else_on_every_manager() {
     ops.ok(&["service", "update", "shop", "--env-add", "A=b", "--detach"]).expect("a variable");
     let said = eve.say(&["service", "update", "shop", "--force", "--detach"]);
     assert_eq!((said.code, said.err.contains("role viewer")), (DENIED, true), "{said:?}");
+    site.create("old", "app=mx");
+    let said = ann.say(&["service", "rm", "old", "shop"]);
+    assert_eq!((said.code, said.err.contains("old is being removed")), (DENIED, true), "{said:?}");
     let said = ann.say(&["can-i", "deploy", "ispyb"]);
     assert_eq!((said.code, said.out.starts_with("yes")), (0, true), "{said:?}");
     let said = ann.say(&["can-i", "deploy", "shop"]);
