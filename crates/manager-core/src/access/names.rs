@@ -239,7 +239,8 @@ impl Person<'_> {
     /// A failover moves a volume and replaces its data, which a share gives no right to.
     fn fails_over_own(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), ApiError> {
         let kept = old.filter(|old| old.failover == new.failover);
-        let is_new = |volume: &&str| kept.is_none_or(|old| !old.template.container.has_volume(volume));
+        let is_new =
+            |volume: &&str| kept.is_none_or(|old| old.template.container.volumes().all(|it| it != *volume));
         let is_foreign = |volume: &&str| {
             let owners = self.store.owners(&Resource::new(ResourceKind::Volume, volume));
             owners.into_iter().any(|owner| !self.has(owner))

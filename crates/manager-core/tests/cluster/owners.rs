@@ -126,9 +126,20 @@ fn a_guest_of_a_volume_declares_no_failover() {
     guest.template.container.mounts[0].read_only = true;
     (guest.failover, guest.template.container.lease) =
         (Some(Default::default()), Some(Duration::from_secs(30)));
+    let refusal = world.insist(mal.clone(), Request::CreateService(guest.clone().into()));
+    assert!(refusal.as_ref().is_err_and(|it| it.message.contains("declare a failover")), "{refusal:?}");
+
+    // Nor for what it had as a cache.
+    let mut before = guest.clone();
+    let mounts = &mut before.template.container.mounts;
+    let (source, target) = (MountSource::Volume("own".into()), "/own".into());
+    mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
+    mounts[0].cache = true;
+    world.insist(mal.clone(), Request::CreateService(before.into())).expect("for its own");
+    let expected = world.store(ONE).service_by_name("guest").expect("made").generation;
     let refusal =
-        world.insist(mal, Request::CreateService(guest.into())).expect_err("it would move the data");
-    assert!(refusal.message.contains("declare a failover"), "{refusal}");
+        world.insist(mal, Request::UpdateService { service: "guest".into(), expected, spec: guest.into() });
+    assert!(refusal.as_ref().is_err_and(|it| it.message.contains("declare a failover")), "{refusal:?}");
 }
 
 #[test]
