@@ -92,7 +92,7 @@ impl Manager {
         };
         let is_of_home = work.task == DataTask::Backup && !has_copies;
         let home = if is_of_home { self.node_with(volume, work).ok() } else { None };
-        work.order.get_or_insert_default().copy = (has_copies || is_restore).then_some(on);
+        work.order.get_or_insert_default().copy = (is_restore || self.may_have_copies(volume)).then_some(on);
         if self.store.node(home.unwrap_or(on)).is_none() {
             return Err(conflict(format!(
                 "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE. \
@@ -179,12 +179,12 @@ impl Manager {
         }
     }
 
-    /// Whether a volume has no home, and is a copy for each replica of a service, or was. Not one
-    /// that a job has looked at on a second node.
-    pub(crate) fn has_copies(&self, volume: &str) -> bool {
-        let is_spread = |Service { spec, .. }: &Service| {
-            let is_stopped = spec.mode == Mode::Replicated(0) && spec.template.placement.max_per_node == 1;
-            spec.has_a_node_each() || is_stopped
+    /// Whether a volume has no home, and is written to on several nodes by what runs once on each,
+    /// or was. Not one that a job has looked at on a second node.
+    fn may_have_copies(&self, volume: &str) -> bool {
+        let is_spread = |it: &Service| {
+            writes(it, volume)
+                && (it.spec.mode == Mode::Global || it.spec.template.placement.max_per_node == 1)
         };
         let was_spread = || {
             self.volume(volume).is_some_and(|known| known.spec.written_on.is_none())
@@ -193,8 +193,13 @@ impl Manager {
         self.store.cluster().is_some_and(|cluster| !cluster.settings.volume_homes.contains_key(volume))
             && match self.store.last_written_on(volume).len() {
                 0 => was_spread(),
-                written => written > 1 && self.writers_of(volume).any(is_spread),
+                written => written > 1 && self.store.services_with(volume).any(is_spread),
             }
+    }
+
+    /// The same, unless one of them is the one in use: that of a service with a single replica.
+    pub(crate) fn has_copies(&self, volume: &str) -> bool {
+        self.may_have_copies(volume) && self.writers_of(volume).all(|it| it.spec.mode != Mode::Replicated(1))
     }
 
     pub(crate) fn plan(&self, volume: &str) -> Option<&BackupPlan> {

@@ -480,11 +480,18 @@ fn each_replica_s_copy_has_snapshots_of_its_own() {
     site.ok(&["volume", "set", "rows", "--keep", "1"]);
     let nodes = [0, 1].map(|node| site.cluster.node(node).name());
     let ask = |words: &[&str]| site.cluster.ctl().json(&[&["volume"], words].concat()).expect("it is done");
-    let [first, _] = nodes.map(|node| ask(&["backup", "rows", "--node", node]));
+    let [first, second] = nodes.map(|node| ask(&["backup", "rows", "--node", node]));
     let restored = ask(&["restore", "rows", "--to", nodes[0], "--confirm", "rows"]);
     let id = |answer: &serde_json::Value| answer["snapshot"].as_str().expect("an id")[..8].to_owned();
     assert_eq!(id(&restored), id(&first));
-    // Also when nothing but the snapshots tells of several.
+    // Also after one that was made while the other replica was scaled away.
+    site.ok(&["scale", "db=1"]);
+    let last = ask(&["backup", "rows"]);
+    let runs_on =
+        |node: usize| site.cluster.node(node).engine().lines(&["ps", "--quiet"]).expect("listed").len();
+    let (first, other) = if runs_on(0) > 0 { (last, second) } else { (first, last) };
+    assert_eq!(id(&ask(&["restore", "rows", "--to", nodes[1], "--confirm", "rows"])), id(&other));
+    // And when nothing but the snapshots tells of several.
     site.ok(&["service", "rm", "db"]);
     site.ok(&["volume", "rm", "rows", "--node", nodes[0], "--confirm", "rows"]);
     assert_eq!(id(&ask(&["restore", "rows", "--to", nodes[0]])), id(&first));
