@@ -287,13 +287,17 @@ pub async fn job(
 pub async fn begin_removal(client: &Client, views: &[ServiceView]) -> Result<u64, Failure> {
     let mut index = 0;
     for (done, view) in views.iter().enumerate() {
-        let removed = client.change(Request::RemoveService(view.service.id.to_string())).await;
-        if removed.is_err() {
-            views[..done]
-                .iter()
-                .for_each(|it| output::note(format!("{} is being removed", it.service.spec.name)));
+        match client.change(Request::RemoveService(view.service.id.to_string())).await {
+            Ok((_, at)) => index = at,
+            // Such as the run of a cron that was removed a moment ago.
+            Err(gone) if gone.api == Some(ErrorCode::NotFound) => continue,
+            Err(failure) => {
+                for ServiceView { service, .. } in &views[..done] {
+                    output::note(format!("{} is being removed", service.spec.name));
+                }
+                return Err(failure);
+            }
         }
-        index = removed?.1;
         warn_of_replicas_out_of_reach(view, |_| true);
         for volume in volumes_of_removed_nodes(view) {
             output::warn(format!(

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use crate::{
     fake::{Ended, Site, within},
     objects::{failed, source, view, with_migration},
-    standing,
+    standing, unexpected,
 };
 
 #[tokio::test]
@@ -165,4 +165,16 @@ fn overtaken(result: ReleaseResult) -> ServiceView {
     now.service.template = TemplateVersion(4);
     now.tasks[0].template = TemplateVersion(4);
     now
+}
+
+#[tokio::test]
+async fn a_service_that_goes_between_its_reading_and_its_removal_is_removed() {
+    let script = |request: &Request, number| match request {
+        Request::GetService(_) if number == 0 => Ok(Response::Service(Box::new(view(TaskState::Running)))),
+        Request::GetService(_) | Request::RemoveService(_) => Err(ApiError::new(ErrorCode::NotFound, "gone")),
+        request => unexpected(request),
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "service rm ispyb").await.check(0, &[]);
 }
