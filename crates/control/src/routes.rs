@@ -21,7 +21,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{certificates, failover};
+use crate::{certificates, failover, reconcile::slot::node_of};
 
 /// Slots of a service whose host names are kept for them; each costs a look at all nodes.
 const MAX_ABSENT_HOSTS: usize = 64;
@@ -159,11 +159,19 @@ pub fn out_of_rotation(store: &Store, task: &Task) -> Option<String> {
         DesiredState::Standby => return Some("it stands by for a rollback".into()),
         DesiredState::Stopped => return Some("it is being stopped".into()),
     }
-    let Some(node) = task.node.and_then(|id| store.node(id)) else {
+    let Some(node) = node_of(store, task) else {
         return Some("it has no node".into());
     };
     if node.state == NodeState::Down {
         return Some(format!("node {} is down", node.facts.hostname));
+    }
+    // After a reboot it is dead. But its engine may only hang, so it stays while no other one serves.
+    let serves = |other: &Task| {
+        node_of(store, other).is_some_and(Node::has_current_reports)
+            && out_of_rotation(store, other).is_none()
+    };
+    if !node.has_current_reports() && store.replicas_of_service(task.service).any(serves) {
+        return Some(format!("node {} is back without its container engine", node.facts.hostname));
     }
     if store.service(task.service).is_some_and(|service| failover::is_filling(store, service)) {
         return Some("its data is still being read from a backup".into());
