@@ -56,7 +56,8 @@ const LASTING: [&str; 5] =
 /// out, and ends well.
 const UNREADABLE: [&str; 3] = ["could not load snapshot", "failed to load snapshot", "invalid data returned"];
 /// What a prune says of a repository that lacks data which snapshots refer to.
-const INCOMPLETE: [&str; 2] = ["packs from index missing", "index is not complete"];
+const INCOMPLETE: [&str; 3] =
+    ["packs from index missing", "index is not complete", "not found in repository"];
 /// What restic says of an extended attribute that it could not set or remove.
 const ATTRIBUTE_REFUSED: [&str; 2] = ["xattr.LSet ", "xattr.LRemove "];
 /// Extended attributes that the agent's unit does not let it set.

@@ -464,6 +464,10 @@ fn backup_whose_data_the_repository_lacks_has_failed_and_removes_no_other() {
     assert!(said.code == 1 && said.err.contains("lacks data"), "{said:?}");
     let listed = site.ok(&["volume", "snapshots", "rows"]);
     assert_eq!((listed.matches("of a hook").count(), listed.matches("failed").count()), (3, 0), "{listed}");
+    // Without an index restic has other words for it.
+    inside(directory.path().join("repository/index")).for_each(|it| fs::remove_file(it).expect("removed"));
+    let said = site.cluster.ctl().say(&["volume", "backup", "rows"]);
+    assert!(said.code == 1 && said.err.contains("lacks data"), "{said:?}");
 }
 
 #[test]
