@@ -708,3 +708,13 @@ fn a_removal_tells_who_needs_its_services() {
     cluster.ctl().ok(&other).expect("a service");
     ends(cluster.ctl().say(&["stack", "rm", "s"]), 0, "service other needs s_db");
 }
+
+#[test]
+fn prune_ends_a_cron_before_the_service_that_its_runs_use() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let dump = ("dump", "x-orch: { schedule: '0 3 1 1 *' }, deploy: {}");
+    ends(deploy(&cluster, &[("web", ""), ("db", ""), dump], &[]), 0, "");
+    let said = deploy(&cluster, &[("web", "")], &["--prune"]);
+    let [cron, db] = ["cron s-dump is not", "service s_db is not"].map(|line| said.err.find(line));
+    assert!(said.code == 0 && cron.is_some() && cron < db, "{said:?}");
+}

@@ -265,27 +265,18 @@ pub(super) async fn run(
     }
     if prune {
         spare_changed(&client, stack, &mut plan.surplus, &present).await?;
+        // First, or a run could begin while its database stops.
+        let crons = Surplus { crons: std::mem::take(&mut plan.surplus.crons), ..Surplus::default() };
+        prune_objects(&client, &crons).await?;
         remove_services(&client, &plan.surplus.services).await?;
         for name in std::mem::take(&mut plan.surplus.services) {
             output::note(format!("service {name} is not declared any more and was removed"));
         }
-        spare_changed(&client, stack, &mut plan.surplus, &present).await?;
-        for (what, request) in removals(&plan.surplus) {
-            let is_cron = matches!(request, Request::RemoveCron(_));
-            match client.change(request).await {
-                Ok(_) => output::note(format!("{what} is not declared any more and was removed")),
-                // Somebody has removed it during the release.
-                Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
-                // Such as by a release that is kept for a rollback.
-                Err(held) if held.api == Some(ErrorCode::Conflict) => {
-                    output::warn(format!("{what} stays: {held}"))
-                }
-                Err(failure) => return Err(failure),
-            }
-            if is_cron {
-                await_ended_runs(&client, &stack.name).await?;
-            }
+        if !crons.crons.is_empty() {
+            await_ended_runs(&client, &stack.name).await?;
         }
+        spare_changed(&client, stack, &mut plan.surplus, &present).await?;
+        prune_objects(&client, &plan.surplus).await?;
     } else {
         let surplus = plan.surplus.names();
         surplus.for_each(|what| output::note(format!("{what} is not declared any more; --prune removes it")));
@@ -674,6 +665,23 @@ async fn send(
     }
     let (answer, index) = client.change(Request::CreateService(spec)).await?;
     Ok((made(&answer)?, index, None))
+}
+
+/// Removes what is no service, and says so of each.
+async fn prune_objects(client: &Client, surplus: &Surplus) -> Result<(), Failure> {
+    for (what, request) in removals(surplus) {
+        match client.change(request).await {
+            Ok(_) => output::note(format!("{what} is not declared any more and was removed")),
+            // Somebody has removed it during the release.
+            Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
+            // Such as by a release that is kept for a rollback.
+            Err(held) if held.api == Some(ErrorCode::Conflict) => {
+                output::warn(format!("{what} stays: {held}"))
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(())
 }
 
 /// Ended runs go some moments after their cron, and hold its secrets and networks so long.
