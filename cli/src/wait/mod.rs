@@ -191,11 +191,26 @@ pub async fn services(
 /// # Errors
 /// Those of the calls.
 pub async fn idle(client: &Client, id: ServiceId, index: u64, or_held: bool) -> Result<(), Failure> {
+    let is_idle = |ServiceView { service, .. }: &ServiceView| {
+        !service.is_rolling() || (or_held && converge::awaits_a_person(service))
+    };
+    service(client, id, index, is_idle).await
+}
+
+/// Waits until something holds of a service.
+///
+/// # Errors
+/// Those of the calls; `NotFound` when it is gone.
+pub async fn service(
+    client: &Client,
+    id: ServiceId,
+    index: u64,
+    holds: impl Fn(&ServiceView) -> bool,
+) -> Result<(), Failure> {
     let ids = BTreeSet::from([id]);
     let look = async || {
         let (view, seen) = view(client, id.to_string()).await?;
-        let is_idle = !view.service.is_rolling() || (or_held && converge::awaits_a_person(&view.service));
-        Ok((is_idle.then_some(()), seen))
+        Ok((holds(&view).then_some(()), seen))
     };
     until(client, index, |event| concerns(event, &ids), look).await
 }

@@ -1,17 +1,15 @@
 //! Keeps a deployment's services in step with the jobs that run before them.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     id::ServiceId,
     node::NodeState,
-    request::{ApiError, ErrorCode, Preview, Request},
+    request::{ApiError, ErrorCode, Preview, Request, ServiceView},
     service::{Service, ServiceSpec},
     task::{Task, TaskState},
 };
+use tokio::time::timeout;
 
 use super::plan::{Change, Plan, Present, ServicePlan};
 use crate::{
@@ -104,7 +102,7 @@ pub(super) async fn await_replaced_jobs(
         let needs_it = |other: &&Service| !detach && other.is_rolling() && other.spec.needs.contains(name);
         for Service { id, spec, .. } in present.services.iter().filter(needs_it) {
             let what = format!("the stop of a replica of {}", spec.name);
-            wait::bounded(client, &what, await_stops(client, *id)).await.map_err(unchanged)?;
+            if_there(wait::bounded(client, &what, await_stops(client, *id)).await).map_err(unchanged)?;
             has_waited = true;
         }
     }
@@ -114,20 +112,23 @@ pub(super) async fn await_replaced_jobs(
 /// Waits until a service's release has no replica stopping. Its successor would have to wait for the
 /// whole of the next job; the replicas after it stay as they are meanwhile.
 async fn await_stops(client: &Client, id: ServiceId) -> Result<(), Failure> {
-    let mut last = Instant::now();
-    while last.elapsed() < NO_STOP_FOR {
-        let Some((view, _)) = if_there(wait::view(client, id.to_string()).await)? else { break };
-        let answers = |id| {
-            view.nodes.iter().any(|it| Some(it.id) == id && it.state != NodeState::Down && !it.engine_down)
-        };
-        let stops =
-            |task: &Task| !task.desired.has_container() && task.may_have_container() && answers(task.node);
-        if view.tasks.iter().any(stops) {
-            last = Instant::now();
+    loop {
+        let (_, index) = wait::view(client, id.to_string()).await?;
+        wait::service(client, id, index, |view| !has_stop(view)).await?;
+        match timeout(NO_STOP_FOR, wait::service(client, id, index, has_stop)).await {
+            Ok(begun) => begun?,
+            Err(_) => return Ok(()),
         }
-        tokio::time::sleep(NO_STOP_FOR / 10).await;
     }
-    Ok(())
+}
+
+/// Whether a replica is stopping on a node that can tell its end.
+fn has_stop(view: &ServiceView) -> bool {
+    let answers =
+        |id| view.nodes.iter().any(|it| Some(it.id) == id && it.state != NodeState::Down && !it.engine_down);
+    let stops =
+        |task: &Task| !task.desired.has_container() && task.may_have_container() && answers(task.node);
+    view.tasks.iter().any(stops)
 }
 
 /// What the tags mean of services that are updated only when a job has ended, by their names.
