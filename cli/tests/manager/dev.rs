@@ -8,10 +8,9 @@ use std::{
 };
 
 use model::{
-    cluster::ClusterSettings,
-    id::{ClusterId, Generation, MemberId, NodeId},
-    node::{Facts, Incarnation, Node, NodeState},
-    request::{ClusterStatus, NodeView, Request, Response},
+    id::ClusterId,
+    node::Facts,
+    request::{Request, Response},
     time::ClusterTime,
 };
 use tokio::{
@@ -19,7 +18,10 @@ use tokio::{
     net::UnixListener,
 };
 
-use crate::fake::{Ended, Manager, Site};
+use crate::{
+    fake::{Ended, Manager, Site},
+    objects::{node, status},
+};
 
 /// Writes down its arguments; `init` hands out a context, `run` stays.
 const DAEMON: &str = r#"#!/bin/sh
@@ -149,44 +151,15 @@ fn engine(dir: &Path) -> (String, Asked) {
 }
 
 async fn manager(site: &Site) -> Manager {
-    let status = ClusterStatus {
-        cluster: ClusterId(1),
-        settings: ClusterSettings::default(),
-        answered_by: MemberId(1),
-        leader: Some(MemberId(1)),
-        term: 1,
-        applied: 7,
-        time: ClusterTime(1),
-        members: Vec::new(),
-        nodes_ready: (1, 1),
-        services: 0,
-        tasks_running: (0, 0),
-        waiting: Vec::new(),
-    };
-    let node = Node {
-        id: NodeId(1),
-        generation: Generation(1),
-        spec: Default::default(),
-        facts: Facts { hostname: "laptop".into(), engine_ok: true, ..Facts::default() },
-        state: NodeState::Ready,
-        since: ClusterTime(1),
-        message: String::new(),
-        incarnation: Incarnation(1),
-        joined: ClusterTime(1),
-        certificate: 1,
-        proven: None,
-        unfit_since: None,
-        engine_back: None,
-        key: None,
-        number: 1,
-    };
+    let mut node = node();
+    node.node.facts = Facts { hostname: "laptop".into(), engine_ok: true, ..Facts::default() };
     site.manager(Vec::new(), move |request, _| {
         Ok(match request {
-            Request::GetStatus => Response::Status(Box::new(status.clone())),
+            Request::GetStatus => Response::Status(Box::new(status())),
             Request::CreateToken { .. } => {
                 Response::Token { text: "ORCHJ1-agent-x".into(), expires: ClusterTime(9) }
             }
-            _ => Response::Nodes(vec![NodeView { node: node.clone(), tasks: Vec::new(), reserved: (0, 0) }]),
+            _ => Response::Nodes(vec![node.clone()]),
         })
     })
     .await

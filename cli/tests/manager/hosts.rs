@@ -8,10 +8,10 @@ use std::sync::{
 use model::{
     cluster::ObjectKind,
     container::{Mount, MountSource},
-    id::{ClusterId, Generation, MemberId, NodeId, ServiceId},
+    id::{Generation, MemberId, NodeId, ServiceId},
     identity::Identity,
     node::Availability,
-    request::{ApiError, ClusterStatus, ErrorCode, MemberStatus, Request, Response, ServiceRow},
+    request::{ApiError, ErrorCode, MemberStatus, Request, Response, ServiceRow},
     service::Failover,
     time::ClusterTime,
     validate::Problem,
@@ -20,7 +20,7 @@ use model::{
 
 use crate::{
     fake::Site,
-    objects::{changed, node, service, silent_manager},
+    objects::{changed, node, service, silent_manager, status},
     unexpected,
 };
 
@@ -47,23 +47,6 @@ fn upgrade(site: &Site) -> String {
         std::fs::write(site.dir.path().join(package), "").expect("written");
     }
     format!("upgrade --packages {}", site.dir.path().display())
-}
-
-fn status() -> ClusterStatus {
-    ClusterStatus {
-        cluster: ClusterId(1),
-        settings: Default::default(),
-        answered_by: MemberId(1),
-        leader: Some(MemberId(1)),
-        term: 1,
-        applied: 7,
-        time: ClusterTime(1),
-        members: Vec::new(),
-        nodes_ready: (1, 1),
-        services: 0,
-        tasks_running: (0, 0),
-        waiting: Vec::new(),
-    }
 }
 
 /// The list of volumes, with one called `db`.

@@ -4,6 +4,7 @@ mod dev;
 mod fake;
 mod hosts;
 mod interruptions;
+mod nodes;
 mod objects;
 mod refusals;
 

@@ -6,11 +6,13 @@ use model::{
     cluster::Member,
     command::Answer,
     hook::Hook,
-    id::{Generation, MemberId, NodeId, ServiceId, TaskId},
+    id::{ClusterId, Generation, MemberId, NodeId, ServiceId, TaskId},
     identity::Identity,
     item::{FileMount, ItemKind, ItemSpec},
     node::{Facts, Incarnation, Node, NodeSpec, NodeState},
-    request::{ItemVersionView, ItemView, LogSource, MemberStatus, NodeView, Response, ServiceView},
+    request::{
+        ClusterStatus, ItemVersionView, ItemView, LogSource, MemberStatus, NodeView, Response, ServiceView,
+    },
     service::{
         Mode, Release, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
     },
@@ -187,5 +189,23 @@ pub fn source(label: &str, why: Option<&str>) -> LogSource {
         label: label.into(),
         node: format!("node-of-{label}"),
         missing: why.map(Into::into),
+    }
+}
+
+/// A cluster of one node with nothing to tell.
+pub fn status() -> ClusterStatus {
+    ClusterStatus {
+        cluster: ClusterId(1),
+        settings: Default::default(),
+        answered_by: MemberId(1),
+        leader: Some(MemberId(1)),
+        term: 1,
+        applied: 7,
+        time: ClusterTime(1),
+        members: Vec::new(),
+        nodes_ready: (1, 1),
+        services: 0,
+        tasks_running: (0, 0),
+        waiting: Vec::new(),
     }
 }

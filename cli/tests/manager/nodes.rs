@@ -1,0 +1,69 @@
+//! What `node drain` and `node rm` say of the volumes that stay behind.
+
+use std::sync::Arc;
+
+use model::{
+    container::{Mount, MountSource},
+    id::ServiceId,
+    request::{Request, Response, ServiceRow},
+    service::{Failover, Mode, ServiceSpec},
+    task::{Task, TaskState},
+};
+
+use crate::{
+    fake::{Manager, Site},
+    objects::{changed, node, service, status, task},
+};
+
+/// Node h1 has volume data, which a replica of service ispyb there writes to.
+async fn manager(site: &Site, change: fn(&mut ServiceSpec)) -> Manager {
+    let (mut service, mut node) = (service(1), node());
+    let spec = Arc::make_mut(&mut service.spec);
+    let source = MountSource::Volume("data".into());
+    spec.template.container.mounts.push(Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+    });
+    change(spec);
+    node.node.facts.volumes = ["data".to_owned()].into();
+    node.tasks.push(Task { node: Some(node.node.id), service: ServiceId(1), ..task(TaskState::Running) });
+    let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let script = move |request: &Request, _| {
+        Ok(match request {
+            Request::GetNode(_) => Response::Node(node.clone().into()),
+            Request::ListServices => Response::Services(vec![row.clone()]),
+            Request::GetStatus => Response::Status(status().into()),
+            _ => changed(),
+        })
+    };
+    site.manager(Vec::new(), script).await
+}
+
+#[tokio::test]
+async fn one_replica_s_volume_is_moved_or_given_another_home() {
+    let site = Site::new();
+    let manager = manager(&site, |_| {}).await;
+    site.run(&manager, "node drain --detach h1").await.check(0, &["orchctl volume move data --to NODE"]);
+    site.run(&manager, "node rm --force h1").await.check(0, &["orchctl volume set-home data NODE"]);
+}
+
+#[tokio::test]
+async fn a_copy_among_several_is_waited_for() {
+    let site = Site::new();
+    let each = |spec: &mut ServiceSpec| {
+        (spec.mode, spec.template.placement.max_per_node) = (Mode::Replicated(2), 1);
+    };
+    let manager = manager(&site, each).await;
+    site.run(&manager, "node drain --detach h1").await.check(0, &["the copy of volume data stays on h1"]);
+    site.run(&manager, "node rm --force h1").await.check(0, &["Its replica waits"]);
+}
+
+#[tokio::test]
+async fn a_removal_does_not_promise_a_wait_to_a_service_that_fails_over() {
+    let site = Site::new();
+    let manager = manager(&site, |spec| spec.failover = Some(Failover::default())).await;
+    site.run(&manager, "node rm --force h1").await.check(0, &["Service ispyb fails over to other data"]);
+}
