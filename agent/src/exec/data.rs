@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use model::{
     exec::{Frame, MAX_DATA, Program},
-    id::ClusterId,
+    id::{ClusterId, NodeId},
     volume::{BackedUp, DataOrder, DataTask, DataWork, LATEST, Restored, Snapshot, chosen, unfinished_of},
 };
 use serde::{Deserialize, Serialize};
@@ -167,7 +167,7 @@ pub async fn prepare(
     work: &DataWork,
     container: Option<&str>,
 ) -> Result<Ready, Cut> {
-    let DataOrder { volume, keep, verify, is_failover, .. } = work.order.clone().unwrap_or_default();
+    let DataOrder { volume, keep, verify, is_failover, copy, .. } = work.order.clone().unwrap_or_default();
     let verifier =
         |(command, like): (String, &str)| Verifier { id: VerifierId::new(), command, like: like.to_owned() };
     let verifier = verify.zip(container).map(verifier);
@@ -189,7 +189,7 @@ pub async fn prepare(
             Step::Backup(Some(directory.ok_or_else(missing)?))
         }
         DataTask::Restore { snapshot, replace } => {
-            let found = choose(restic.snapshots().await?, snapshot, &volume)?;
+            let found = choose(restic.snapshots().await?, snapshot, &volume, copy)?;
             let (id, snapshot) = (short(&found.id), found.id.clone());
             // A hook changes data as it reads; files take their place only when all are there, and
             // a failover fills a new volume.
@@ -227,20 +227,21 @@ fn short(id: &str) -> &str {
     id.get(..SHORT).unwrap_or(id)
 }
 
-fn choose(listed: Listed, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
-    let Listed { snapshots: mut all, unreadable, copies } = listed;
+/// `copy`: the node whose snapshots count, of those that are of one copy among several.
+fn choose(listed: Listed, wanted: &str, volume: &str, copy: Option<NodeId>) -> Result<Snapshot, Cut> {
+    let Listed { snapshots: mut all, unreadable } = listed;
     if let Some(why) = unreadable.filter(|_| wanted == LATEST) {
         return Err(Cut::Over(format!(
             "a snapshot that may be the newest cannot be read; name another one with --snapshot ({why})"
         )));
     }
-    let is_of_other = |snapshot: &Snapshot| copies.get(&snapshot.id) == Some(&false);
+    let is_of_other = |snapshot: &Snapshot| snapshot.copy.is_some() && snapshot.copy != copy;
     if wanted == LATEST && chosen(&all, wanted).is_some_and(is_of_other) {
         all.retain(|snapshot| !is_of_other(snapshot));
         // One of the time of a single copy may be far older than what is meant.
-        if chosen(&all, wanted).is_none_or(|own| !copies.contains_key(&own.id)) {
+        if chosen(&all, wanted).is_none_or(|own| own.copy.is_none()) {
             return Err(Cut::Over(format!(
-                "the newest snapshot is of another node's copy; name one with --snapshot: orchctl volume snapshots {volume}"
+                "the newest snapshot may be of another replica's copy; name one with --snapshot: orchctl volume snapshots {volume}"
             )));
         }
     }
@@ -263,7 +264,7 @@ pub async fn work(
 ) -> Result<i64, Cut> {
     let Ready { restic, volume, keep, step, verifier } = ready;
     match (step, hook) {
-        (Step::List(Listed { snapshots, unreadable, .. }), _) => {
+        (Step::List(Listed { snapshots, unreadable }), _) => {
             if let Some(why) = unreadable {
                 tell(&to, &format!("warning: snapshots may be missing here: {why}")).await?;
             }

@@ -1,7 +1,7 @@
 //! Restic as this node has it: the program that keeps snapshots in a repository, encrypted and without keeping the same bytes twice.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io::ErrorKind,
     path::{Path, PathBuf},
     process::{Output, Stdio},
@@ -104,8 +104,6 @@ pub struct Listed {
     pub snapshots: Vec<Snapshot>,
     /// What restic says of those that it cannot read, which may be of any volume.
     pub unreadable: Option<String>,
-    /// The ids of those that are of one copy among several, each with whether that is this node's.
-    pub copies: BTreeMap<String, bool>,
 }
 
 #[derive(Deserialize)]
@@ -199,15 +197,12 @@ impl Restic {
             let has = |wanted: &str| tags.iter().any(|tag| tag == wanted);
             let verified = (has(VERIFIED) || has(UNVERIFIED)).then(|| has(VERIFIED));
             let foreign = tags.iter().any(|tag| tag.starts_with(CLUSTER) && *tag != self.cluster);
-            Snapshot { id, time, host: hostname, dump: has(DUMP), verified, foreign, partial: has(PARTIAL) }
+            let copy = tags.iter().find_map(|tag| tag.strip_prefix(COPY)?.parse().ok());
+            let (dump, partial) = (has(DUMP), has(PARTIAL));
+            Snapshot { id, time, host: hostname, dump, verified, foreign, partial, copy }
         };
         let (found, unreadable) = self.found().await?;
-        let copy = |found: &Found| {
-            let tag = found.tags.iter().find(|tag| tag.starts_with(COPY))?;
-            Some((found.id.clone(), self.copy.as_ref() == Some(tag)))
-        };
-        let copies = found.iter().filter_map(copy).collect();
-        Ok(Listed { snapshots: found.into_iter().map(snapshot).collect(), unreadable, copies })
+        Ok(Listed { snapshots: found.into_iter().map(snapshot).collect(), unreadable })
     }
 
     async fn found(&self) -> Result<(Vec<Found>, Option<String>), String> {

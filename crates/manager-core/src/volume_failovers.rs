@@ -185,11 +185,15 @@ impl Manager {
         moving: &mut VolumeMove,
         all: &[Snapshot],
     ) -> Result<(), String> {
-        let begun = moving.failover.as_mut().ok_or("it is no failover")?;
+        let (from, begun) = (moving.from, moving.failover.as_mut().ok_or("it is no failover")?);
         let declared = self.store.service(begun.service).and_then(|service| service.spec.failover.as_ref());
         let declared = declared.ok_or("its service does not declare a failover any more")?;
         let known = self.volume(volume).ok_or("the volume is not known any more")?;
-        begun.backup = Some(failover::backup(known, declared.to, all)?);
+        // Replicas that are gone may have had copies of their own. A home may have got its data
+        // from any of them, unless it is one only because its node was removed.
+        let is_own = |copy| copy == from && (!self.has_home(volume) || self.store.node(from).is_none());
+        let own: Vec<Snapshot> = all.iter().filter(|it| it.copy.is_none_or(is_own)).cloned().collect();
+        begun.backup = Some(failover::backup(known, declared.to, &own)?);
         Ok(())
     }
 

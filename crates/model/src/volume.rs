@@ -516,13 +516,14 @@ pub struct DataOrder {
     /// so it is not left to the clocks of nodes.
     pub at: Option<ClusterTime>,
     /// The node. Of a backup only where several have a copy of their own: its snapshots are then
-    /// counted by themselves, and are the [`LATEST`] for no other node.
+    /// counted by themselves, and are the [`LATEST`] for no other node. Of a restore unless the
+    /// volume has a home, whose data may have come from another node's copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<NodeId>,
 }
 
 /// A volume's data at some time, in the repository.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The repository's name for it.
     pub id: String,
@@ -541,6 +542,9 @@ pub struct Snapshot {
     /// It lacks files or directories that were removed or renamed while it was made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// The node whose [copy](DataOrder::copy) it is of, where several had their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<NodeId>,
 }
 
 /// A snapshot that was just made.

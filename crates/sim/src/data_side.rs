@@ -266,7 +266,7 @@ impl World {
                     (now / SEC / 60, container.map(|_| part.has_hook())?, Some(true));
                 let time = format!("2026-01-01T{:02}:{:02}:00Z", minutes / 60, minutes % 60);
                 let (id, host) = (format!("{:08x}", snapshots.len()), String::new());
-                let snapshot = Snapshot { id, time, host, dump, verified, foreign: false, partial: false };
+                let snapshot = Snapshot { id, time, host, dump, verified, ..Snapshot::default() };
                 snapshots.push((volume.to_owned(), snapshot, files.unwrap_or_default()));
             }
             Some(DataTask::Restore { snapshot, .. }) => {

@@ -499,6 +499,10 @@ fn each_replica_s_copy_has_snapshots_of_its_own() {
     site.ok(&["service", "rm", "db"]);
     site.ok(&["volume", "rm", "rows", "--node", nodes[0], "--confirm", "rows"]);
     assert_eq!(id(&ask(&["restore", "rows", "--to", nodes[0]])), id(&first));
+    // What a home has may have moved there from the other node.
+    site.ok(&["volume", "set-home", "rows", nodes[0], "--confirm", "rows"]);
+    let said = site.cluster.ctl().say(&["volume", "restore", "rows", "--to", nodes[0], "--confirm", "rows"]);
+    assert!(said.code == 1 && said.err.contains("name one with --snapshot"), "{said:?}");
 }
 
 #[test]

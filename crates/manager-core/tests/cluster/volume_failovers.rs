@@ -70,8 +70,7 @@ fn snapshot(id: &str, dump: bool, verified: Option<bool>) -> Snapshot {
         host: "n1".into(),
         dump,
         verified,
-        foreign: false,
-        partial: false,
+        ..Snapshot::default()
     }
 }
 
@@ -92,6 +91,9 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
     let seen = [("old", Some(true)), ("good", Some(true)), ("bad", Some(false)), ("copy", None)];
     let mut seen = seen.map(|(id, verified)| snapshot(id, false, verified)).to_vec();
     seen.push(Snapshot { foreign: true, ..snapshot("staging", false, Some(true)) });
+    // It once had two replicas, with a copy each.
+    seen[1].copy = Some(own);
+    seen.push(Snapshot { copy: Some(other), ..snapshot("replica 2", false, Some(true)) });
     work_of(&mut world, "list snapshots of", true, seen);
     // Whoever leads next goes on there.
     world.until("a node restores it", |world| !world.volume_work.is_empty());

@@ -465,7 +465,7 @@ fn snapshots_of_a_removed_volume_are_none_of_the_next_one_of_its_name() {
     done_by_hand(&mut world, &DataTask::Backup);
     let time = "2001-01-01T00:00:00Z".into();
     let (id, host, verified) = ("old".into(), "h".into(), Some(true));
-    let old = [Snapshot { id, time, host, dump: false, verified, foreign: false, partial: false }];
+    let old = [Snapshot { id, time, host, verified, ..Snapshot::default() }];
     let is_used = |world: &World| control::failover::backup(&volume(world), FailoverTo::Backup, &old).is_ok();
     done_by_hand(&mut world, &DataTask::Remove { with_data: true });
     assert!(is_used(&world), "its service may wait for a failover");
