@@ -654,6 +654,9 @@ fn a_renamed_volume_is_told_with_the_way_to_its_data() {
     for verb in ["diff", "deploy"] {
         ends(run(verb, "maria", ""), 0, "give the volume `name: s_data`");
     }
+    let bind = "driver_opts: { type: none, o: bind, device: /srv/db }";
+    ends(run("deploy", "maria", bind), 0, "gets directory /srv/db at /var/lib/mysql; its data");
+    ends(run("deploy", "maria", ""), 0, "its files stay in directory /srv/db");
 }
 
 #[test]

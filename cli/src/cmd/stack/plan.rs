@@ -6,7 +6,7 @@ use std::{
 };
 
 use model::{
-    container::MountSource,
+    container::MountSource::{Bind, Volume},
     cron::CronSpec,
     hash::Fnv,
     item::{FileMount, ItemKind},
@@ -247,24 +247,33 @@ impl Present {
         warnings
     }
 
-    /// A warning for each volume with data that another one takes the place of.
+    /// A warning for each volume or directory with data that another one takes the place of.
     pub fn left_volumes(&self, stack: &Stack) -> Vec<String> {
         let mut warnings = Vec::new();
         for ServiceSpec { name, template, .. } in &stack.services {
             let Some(known) = self.service(name) else { continue };
             let (before, after) = (&known.spec.template.container.mounts, &template.container.mounts);
             for old in before.iter().filter(|old| !old.cache && !old.read_only) {
-                if let MountSource::Volume(left) = &old.source
-                    && after.iter().all(|new| new.source != old.source)
-                    && let Some(MountSource::Volume(new)) =
-                        after.iter().find(|new| new.target == old.target).map(|new| &new.source)
-                {
-                    warnings.push(format!(
-                        "service {name} gets volume {new} at {}; its data and their backup schedule stay with \
-                         volume {left}. To go on with them, give the volume `name: {left}` in the files",
-                        old.target
-                    ));
-                }
+                let new = after.iter().find(|new| new.target == old.target).map(|new| &new.source);
+                let Some(new) = new.filter(|_| after.iter().all(|new| new.source != old.source)) else {
+                    continue;
+                };
+                let target = &old.target;
+                warnings.push(match (&old.source, new) {
+                    (Volume(left), Volume(new)) => format!(
+                        "service {name} gets volume {new} at {target}; its data and their backup schedule stay \
+                         with volume {left}. To go on with them, give the volume `name: {left}` in the files"
+                    ),
+                    // Also by `driver_opts` that come or go, under the same name.
+                    (Volume(left), Bind(path)) => format!(
+                        "service {name} gets directory {path} at {target}; its data and their backup schedule \
+                         stay with volume {left}"
+                    ),
+                    (Bind(path), Volume(new)) => format!(
+                        "service {name} gets volume {new} at {target}; its files stay in directory {path}"
+                    ),
+                    _ => continue,
+                });
             }
         }
         warnings
