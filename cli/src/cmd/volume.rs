@@ -43,6 +43,9 @@ struct Row {
     /// The service whose team may mount it; empty: no service ever declared it.
     owner: String,
     services: Vec<String>,
+    /// Its owner is still declared, and no service mounts it: what is backed up is not in use.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unmounted: bool,
     /// When its last good backup ended, in microseconds since 1970.
     backed_up: Option<ClusterTime>,
     /// Why the last scheduled backup failed; empty: it did not.
@@ -169,6 +172,9 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
         home_unknown: homes.get(name).is_some_and(|home| !is_node(home)),
         owner: owner(name).map(|volume| volume.spec.service.clone()).unwrap_or_default(),
         services: users.get(name).cloned().unwrap_or_default(),
+        unmounted: !users.contains_key(name)
+            && owner(name)
+                .is_some_and(|it| services.iter().any(|row| row.service.spec.name == it.spec.service)),
         backed_up: owner(name).and_then(|volume| volume.spec.backed_up),
         backup_problem: owner(name).map(|volume| volume.spec.backup_problem.clone()).unwrap_or_default(),
         ..Row::default()
@@ -212,7 +218,7 @@ fn users(services: &[ServiceRow]) -> BTreeMap<String, Vec<String>> {
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for row in services {
         for mount in &row.service.spec.template.container.mounts {
-            if let MountSource::Volume(name) = &mount.source {
+            if let MountSource::Volume(name) | MountSource::Remote { name, .. } = &mount.source {
                 users.entry(name.clone()).or_default().push(row.service.spec.name.clone());
             }
         }
@@ -241,6 +247,7 @@ fn note(row: &Row) -> String {
             false => format!("what {name} had before a restore, move or failover replaced it"),
         })
     });
+    let home = home.into_iter().chain(row.unmounted.then(|| "its owner no longer mounts it".to_owned()));
     let problem = Some(&row.backup_problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("the last backup failed: {problem}"));
     let moving = row.moving.as_ref().map(|moving| match (&*moving.problem, moving.is_under_way()) {
@@ -250,7 +257,7 @@ fn note(row: &Row) -> String {
         }
         (problem, _) => format!("its move to another node failed: {problem}"),
     });
-    home.into_iter().chain(row.partial.clone()).chain(problem).chain(moving).collect::<Vec<_>>().join("; ")
+    home.chain(row.partial.clone()).chain(problem).chain(moving).collect::<Vec<_>>().join("; ")
 }
 
 fn table(rows: &[Row]) -> Table {

@@ -1,13 +1,16 @@
-//! What `node drain` and `node rm` say of the volumes that stay behind.
+//! What `node drain`, `node rm` and `volume ls` say of the volumes of a node.
 
 use std::sync::Arc;
 
 use model::{
     container::{Mount, MountSource},
-    id::ServiceId,
+    id::{Generation, MemberId, ServiceId},
+    identity::Identity,
     request::{Request, Response, ServiceRow},
     service::{Failover, Mode, ServiceSpec},
     task::{Task, TaskState},
+    time::ClusterTime,
+    volume::{Volume, VolumeSpec},
 };
 
 use crate::{
@@ -35,6 +38,17 @@ async fn manager(site: &Site, change: fn(&mut ServiceSpec)) -> Manager {
         Ok(match request {
             Request::GetNode(_) => Response::Node(node.clone().into()),
             Request::ListServices => Response::Services(vec![row.clone()]),
+            Request::ListNodes => Response::Nodes(vec![node.clone()]),
+            Request::List(_) => {
+                let spec =
+                    VolumeSpec { name: "data".into(), service: "ispyb".into(), ..VolumeSpec::default() };
+                Response::Volumes(vec![Volume {
+                    spec,
+                    generation: Generation(1),
+                    by: Identity::Manager(MemberId(1)),
+                    set: ClusterTime(1),
+                }])
+            }
             Request::GetStatus => Response::Status(status().into()),
             _ => changed(),
         })
@@ -66,4 +80,17 @@ async fn a_removal_does_not_promise_a_wait_to_a_service_that_fails_over() {
     let site = Site::new();
     let manager = manager(&site, |spec| spec.failover = Some(Failover::default())).await;
     site.run(&manager, "node rm --force h1").await.check(0, &["Service ispyb fails over to other data"]);
+}
+
+#[tokio::test]
+async fn list_knows_who_mounts_a_volume_with_options_and_that_an_owner_has_left_one() {
+    let site = Site::new();
+    let with_options = |spec: &mut ServiceSpec| {
+        let (name, driver, options) = ("data".into(), "local".into(), [("type".into(), "nfs".into())].into());
+        spec.template.container.mounts[0].source = MountSource::Remote { name, driver, options };
+    };
+    let manager_of_user = manager(&site, with_options).await;
+    site.run(&manager_of_user, "volume ls --json").await.check(0, &["\"services\": [\n"]);
+    let manager = manager(&site, |spec| spec.template.container.mounts.clear()).await;
+    site.run(&manager, "volume ls").await.check(0, &["its owner no longer mounts it"]);
 }
