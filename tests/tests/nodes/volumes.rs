@@ -81,6 +81,8 @@ impl Site {
         let planned = ctl.say(&["volume", "set", "raw", "--backup", "0 2 1 1 *"]);
         assert!(planned.code == 0 && planned.err.contains("fail without a --hook"), "{planned:?}");
         self.ok(&["volume", "set", "raw", "--no-backup"]);
+        let refused = ctl.say(&["volume", "move", "raw", "--to", node]);
+        assert!(refused.code == 2 && refused.err.contains("volume set-home raw"), "{refused:?}");
         let owner = run(host.command("stat").args(["-c", "%u %a", place])).expect("it is there");
         assert_eq!(owner.trim(), "1001 750", "its owner and rights stay as they are");
         let refused = ctl.say(&["volume", "rm", "raw", "--confirm", "raw"]);

@@ -222,13 +222,7 @@ pub(super) async fn set(session: &Session, client: &Client, set: VolumeSet) -> R
         }
     };
     let (name, plan) = (&spec.name, spec.backup.clone().unwrap_or_default());
-    // Only its node knows how it was made.
-    let inspect = DataWork { task: DataTask::Inspect, ..DataWork::default() };
-    if spec.scheduled().is_some_and(|plan| plan.hook.is_none())
-        && let Ok(Ok((VolumeFacts { made, .. }, _))) =
-            tokio::time::timeout(HEARD_WITHIN, ask(session, client, name, inspect, None)).await
-        && (made.driver != "local" || !made.options.is_empty())
-    {
+    if spec.scheduled().is_some_and(|plan| plan.hook.is_none()) && has_options(session, client, name).await {
         output::warn(format!(
             "volume {name} was made with a directory, options or a driver: its backups fail without a --hook"
         ));
@@ -245,6 +239,14 @@ pub(super) async fn set(session: &Session, client: &Client, set: VolumeSet) -> R
         format!("{name} is backed up {when}: {what}, and {kept} are kept{verified}")
     });
     Ok(())
+}
+
+/// Whether a volume was made with a directory, options or a driver. Only its node knows; `false`
+/// if that does not answer.
+pub(super) async fn has_options(session: &Session, client: &Client, volume: &str) -> bool {
+    let inspect = DataWork { task: DataTask::Inspect, ..DataWork::default() };
+    let asked = tokio::time::timeout(HEARD_WITHIN, ask(session, client, volume, inspect, None)).await;
+    matches!(asked, Ok(Ok((VolumeFacts { made, .. }, _))) if made.driver != "local" || !made.options.is_empty())
 }
 
 /// Has something done with a volume's data, and reads what comes of it; with where it was done.

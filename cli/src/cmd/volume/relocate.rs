@@ -11,7 +11,7 @@ use model::{
     volume::{MoveStep, Volume, VolumeMove, copy_of, set_aside_of},
 };
 
-use super::{Session, check_confirmation};
+use super::{Session, check_confirmation, data::has_options};
 use crate::{
     client::Client,
     cmd::{cron::crons, get_node},
@@ -35,6 +35,13 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     check_confirmation(confirm.as_deref(), &name)?;
     let target = get_node(client, to.clone()).await?.node;
     let host = &target.facts.hostname;
+    if has_options(session, client, &name).await {
+        return Err(Failure::invalid(format!(
+            "volume {name} was made with a directory, options or a driver, and Orch moves no such files. If {host} \
+             reaches them too, make it there (orchctl volume create {name} --node {host} …), then: orchctl volume \
+             set-home {name} {host}"
+        )));
+    }
     let request = |to| Request::MoveVolume { volume: name.clone(), to, replace: confirm.is_some() };
     client.change(request(Some(target.id.to_string()))).await?;
     client.wait_longer();
