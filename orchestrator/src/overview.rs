@@ -178,8 +178,9 @@ impl Seen {
             reasons.iter().partition(|it| unfit_certificate(&it.why).is_some());
         let goes_on = row.is_some_and(|row| !needs_person(&row.service)) && others.iter().all(is_routine);
         let (row, reasons) = if goes_on { (None, &certificates[..]) } else { (row, reasons) };
-        // People switch workstations off.
-        if kind == "node" && self.is_down(name, NodeClass::Workstation) {
+        // People switch workstations off. One that was set up anew leaves a node of its name down.
+        let is_up = |it: &NodeView| it.node.facts.hostname == name && it.node.state != NodeState::Down;
+        if kind == "node" && self.is_down(name, NodeClass::Workstation) && !self.nodes.iter().any(is_up) {
             return None;
         }
         // What stands in its way says more than how far the rollout has come.

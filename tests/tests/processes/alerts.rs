@@ -83,6 +83,25 @@ fn global_service_that_was_given_up_everywhere_is_down() {
 }
 
 #[test]
+fn workstation_that_is_off_hides_no_problem_of_its_successor() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let (ctl, agent) = (cluster.ctl(), cluster.node(0).agent());
+    ctl.ok(&["node", "update", "h1", "--class", "workstation"]).expect("it is one");
+    agent.kill().expect("switched off");
+    cluster.wait_node("h1", "down", PATIENCE).expect("it is missed");
+    assert_eq!(ctl.say(&["check"]).code, 0);
+    assert_eq!(agent.call(&["leave"]).expect("it forgets who it was").code, 0);
+    let token = cluster.token("agent", 1).expect("a token");
+    let join = ["join", "--manager", &cluster.address(0), "--token", &token, "--hostname", "h1"];
+    assert_eq!(agent.call(&join).expect("it joins anew").code, 0);
+    agent.start().expect("it runs");
+    let is_up = || ctl.ok(&["node", "ls"]).ok().filter(|list| list.contains("ready"));
+    cluster.ask("the new node", PATIENCE, is_up).expect("it is there");
+    let said = ctl.say(&["check"]);
+    assert!(said.out.starts_with("ORCH WARNING - h1"), "{said:?}");
+}
+
+#[test]
 fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     let cluster = Cluster::start(Plan::loopback(3)).expect("managers");
     let (ctl, chat) = (cluster.ctl(), Issuer::start().expect("a receiver"));
