@@ -145,7 +145,7 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     if service.removing {
         let tasks =
             store.tasks_of_service(service.id).filter(|task| !task.observed.state.is_terminal()).count();
-        let why = format!("is being removed: {tasks} tasks have not ended yet");
+        let why = format!("{}: {tasks} tasks have not ended yet", Waiting::IS_REMOVED);
         list.push(Waiting::new(format!("{kind} {name}"), why, service.updated));
         return list;
     }

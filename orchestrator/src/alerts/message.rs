@@ -11,7 +11,7 @@ use model::{
     alert::Told,
     overview::{Level, Overview, Problem},
     printable::printable,
-    request::{Request as Question, Response as Answer},
+    request::{Request as Question, Response as Answer, Waiting},
     session::{LogFrame, LogOptions},
     time::ClusterTime,
 };
@@ -85,7 +85,8 @@ impl Message {
                 false => (None, Vec::new()),
             };
             let Problem { level, kind, name, summary, since, .. } = (*problem).clone();
-            let summary = if place < news.new.len() { summary } else { format!("is back; still: {summary}") };
+            let is_back = place >= news.new.len() && !summary.starts_with(Waiting::IS_REMOVED);
+            let summary = if is_back { format!("is back; still: {summary}") } else { summary };
             let told = news.told.iter().find(|told| told.kind == kind && told.name == name);
             new.push(Cause {
                 level,

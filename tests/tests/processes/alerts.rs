@@ -102,6 +102,27 @@ fn workstation_that_is_off_hides_no_problem_of_its_successor() {
 }
 
 #[test]
+fn service_that_is_removed_while_it_is_down_is_not_called_back() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let (ctl, pager) = (cluster.ctl(), Issuer::start().expect("a receiver"));
+    let (ca, url) = (cluster.dir().join("ca.pem"), format!("{}/hooks/it", pager.url()));
+    std::fs::write(&ca, pager.authority()).expect("written");
+    let set = ["alert", "set", "it", "--webhook", &url, "--ca", ca.to_str().expect("text"), "--after", "1s"];
+    ctl.ok(&set).expect("declared");
+    let heard = |what: &str| {
+        let heard = || pager.posted().iter().map(|(_, it)| it.to_string()).find(|it| it.contains(what));
+        cluster.ask(what, PATIENCE, heard).expect("it is told")
+    };
+    let slow = "--env MIMIC_IGNORE_TERM=1 --stop-grace-period 10m --probe-readiness tcp:9,interval=200ms";
+    let create = format!("service create --name web --detach {slow} {MIMIC_1}");
+    ctl.ok(&Vec::from_iter(create.split(' '))).expect("created");
+    heard("0 of 1 replicas serve");
+    ctl.ok(&["service", "rm", "--detach", "web"]).expect("it begins");
+    let text = heard("is being removed");
+    assert!(!text.contains("is back"), "{text}");
+}
+
+#[test]
 fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     let cluster = Cluster::start(Plan::loopback(3)).expect("managers");
     let (ctl, chat) = (cluster.ctl(), Issuer::start().expect("a receiver"));

@@ -81,6 +81,8 @@ impl Waiting {
     pub const IS_REFUSED: &str = "clients refuse it";
     /// Begins what is said of a replica that was given up.
     pub const GIVEN_UP: &str = "has failed and is not restarted";
+    /// Begins `why` of a service whose removal is under way.
+    pub const IS_REMOVED: &str = "is being removed";
     /// Stands in `why` of a primary that shares a node with its secondary.
     pub const SAME_NODE: &str = "it is on the same node";
 
