@@ -206,7 +206,9 @@ impl Scene {
             }
             return Ok(Self { services, known, down: BTreeSet::new() });
         }
-        for ServiceRow { mut service, .. } in services::rows(caller).await? {
+        // Also those that are being removed: `docker stack rm` waits for the end of their tasks.
+        let all: Vec<ServiceRow> = caller.look(Request::ListServices).await?.try_into()?;
+        for ServiceRow { mut service, .. } in all {
             // Lists bring the present declaration alone.
             service.templates.insert(service.template, Arc::new(service.spec.template.clone()));
             services.insert(service.id, (service, Vec::new()));
@@ -253,6 +255,11 @@ fn rows(service: &Service, task: &Task, scene: &Scene) -> Vec<Value> {
         // Swarm leaves the state as it was reported, too. Traefik routes to all that is to run.
         present["DesiredState"] = json!("shutdown");
         present["Status"]["Err"] = json!("its node is down");
+    }
+    if service.removing {
+        present["DesiredState"] = json!("remove");
+        // The docker CLI adds up the ended tasks of all its looks, and would stop waiting too soon.
+        return Vec::from_iter((!observed.state.is_terminal()).then_some(present));
     }
     shown.push(present);
     for attempt in ended.into_iter().rev() {

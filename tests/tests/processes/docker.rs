@@ -207,3 +207,16 @@ fn dockers_log_goes_on_at_the_stamp_of_a_line_and_misses_nothing_of_a_refused_ta
     assert!(tasks.iter().rev().map(|task| task["CreatedAt"].as_str()).is_sorted(), "{tasks:?}");
     assert_eq!(log("lacking", ""), "");
 }
+
+#[test]
+fn dockers_tasks_of_a_removed_stack_are_listed_until_they_have_ended() {
+    let site = Site::of(Plan::preview(1, 1));
+    let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
+    let (label, slow) = ("com.docker.stack.namespace=s", "--env MIMIC_IGNORE_TERM=1 --stop-grace-period 10m");
+    ctl(&format!("service create --name s_db --label {label} {slow} orch/mimic:1"));
+    ctl("service rm --detach s_db");
+    let tasks = site.get(&format!(".43/tasks?filters={{\"label\":[\"{label}\"]}}"));
+    let shown = |task: &Value| [task["DesiredState"].clone(), task["Status"]["State"].clone()];
+    assert_eq!(Vec::from_iter(tasks.as_array().expect("a list").iter().map(shown)), [["remove", "running"]]);
+    assert_eq!(site.get(".43/services"), json!([]));
+}
