@@ -7,7 +7,7 @@ use model::{
     id::TokenId,
     node::NodeState,
     service::Service,
-    stack::NAMESPACE,
+    stack::{KEPT_FOR_USERS, NAMESPACE},
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -23,8 +23,6 @@ use crate::{
 
 /// Ended tasks kept per slot: enough to see why a slot moved, bounded under a crash loop.
 pub(crate) const MAX_ENDED_PER_SLOT: usize = 5;
-/// So long at most a removed service runs on for those of its stack that stop before it.
-const KEPT_FOR_USERS: Duration = Duration::from_secs(300);
 /// Clients remove a stack's services one by one, Docker's in the order of their names. The next one
 /// is expected for so long.
 const NEXT_REMOVAL: Duration = Duration::from_secs(2);

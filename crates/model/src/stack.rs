@@ -1,5 +1,7 @@
 //! The labels by which things belong to a stack. A stack is no object of the cluster.
 
+use std::time::Duration;
+
 use crate::service::ServiceSpec;
 
 /// The stack's name; the label that Docker's tools know.
@@ -11,6 +13,9 @@ pub const DIGEST: &str = "orch.stack.digest";
 /// The services that this deployment declared no more, or as jobs, separated by commas. No rollback
 /// brings them back.
 pub const REMOVED: &str = "orch.stack.removed";
+
+/// So long at most a removed service runs on for those of its stack that stop before it.
+pub const KEPT_FOR_USERS: Duration = Duration::from_secs(300);
 
 /// One deployment of one stack.
 pub type Deployment<'a> = (&'a str, &'a str);

@@ -44,6 +44,7 @@ use model::{
     obstacle::Obstacle,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceRow, ServiceView},
     service::{RolloutStep, Service},
+    stack::{KEPT_FOR_USERS, NAMESPACE},
     task::Task,
     time::ClusterTime,
 };
@@ -221,7 +222,10 @@ async fn wait_out(caller: &Caller, is_in_the_way: impl Fn(&Service) -> bool) -> 
     loop {
         let rows: Vec<ServiceRow> = caller.look(Question::ListServices).await?.try_into()?;
         let leaving = rows.iter().map(|row| &row.service).filter(|it| it.removing && is_in_the_way(it));
-        let stops = leaving.map(|it| &it.spec.template.container).map(|it| it.drain() + it.stop_grace());
+        let stops = leaving.map(|Service { spec, .. }| {
+            let held = if spec.labels.contains_key(NAMESPACE) { KEPT_FOR_USERS } else { Duration::ZERO };
+            held + spec.template.container.drain() + spec.template.container.stop_grace()
+        });
         if stops.max().is_none_or(|longest| began.elapsed() > longest + REMOVAL) {
             return Ok(());
         }
