@@ -205,6 +205,12 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
                 &mut spec,
             )?);
             if spec == *service.spec {
+                // Swarm would go on with it, and each pipeline that is repeated would cost a replica.
+                let is_paused = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
+                warnings.extend(is_paused.then(|| {
+                    let name = &spec.name;
+                    format!("the update of {name} stays paused: orchctl deploy resume {name} goes on with it")
+                }));
                 return Ok(Json(json!({ "Warnings": said(warnings) })));
             }
             warnings.extend(service.spreads_paused_image(&spec));

@@ -209,6 +209,19 @@ fn dockers_log_goes_on_at_the_stamp_of_a_line_and_misses_nothing_of_a_refused_ta
 }
 
 #[test]
+fn docker_is_told_that_the_same_declaration_resumes_no_release() {
+    let site = Site::start();
+    let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
+    ctl("service create --name web --detach app:1");
+    ctl("service update --detach --env-add A=1 web");
+    ctl("deploy pause web");
+    let shown = site.get(".43/services/web");
+    let path = format!(".43/services/web/update?version={}", shown["Version"]["Index"]);
+    let (status, _, body) = site.ask(Method::POST, &path, &[], &shown["Spec"]);
+    assert!(status.is_success() && body.to_string().contains("orchctl deploy resume web"), "{body}");
+}
+
+#[test]
 fn dockers_tasks_of_a_removed_stack_are_listed_until_they_have_ended() {
     let site = Site::of(Plan::preview(1, 1));
     let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
