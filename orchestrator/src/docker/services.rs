@@ -1,6 +1,10 @@
 //! `/services`
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use ::http::{HeaderMap, StatusCode, header::CONTENT_TYPE};
 use axum::{Extension, Json, body::Body, extract::Path, response::IntoResponse};
@@ -8,9 +12,11 @@ use model::{
     command::Answer as Outcome,
     id::{Generation, ServiceId},
     network::Network,
+    node::NodeState,
     registry::HUB,
     request::{ApiError, ClusterStatus, ErrorCode, NodeView, Request, Response, ServiceRow, ServiceView},
     service::{Mode, Rollout, RolloutState, Service, ServiceSpec},
+    task::{Task, TaskState},
 };
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -25,6 +31,8 @@ use crate::http::{Caller, passes_no_migration};
 
 /// Managers may touch a service between our reading and our writing; so often we look again.
 const ATTEMPTS: usize = 10;
+/// A client that waits for an update has seen its end by then; the docker CLI looks five times a second.
+const COMPLETION_IS_SEEN: Duration = Duration::from_secs(5);
 
 /// The JSON of the services as they were last listed. Clients list several times a second, and
 /// making it anew is most of what that costs.
@@ -103,7 +111,28 @@ pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
     if view.service.previous.is_none() {
         shown["PreviousSpec"] = shown["Spec"].clone();
     }
+    if is_short_after_update(&view) {
+        shown.as_object_mut().map(|fields| fields.remove("UpdateStatus"));
+    }
     Ok(Json(shown))
+}
+
+/// Whether a service lacks replicas, and its last update has completed some time ago. Swarm forgets
+/// that with the next update, also one that changes nothing; the docker CLI would take it for the
+/// success of such a one, and not look at the tasks.
+fn is_short_after_update(ServiceView { service, tasks, nodes, wanted }: &ServiceView) -> bool {
+    let is_past = |rollout: &Rollout| {
+        let completed = UNIX_EPOCH + Duration::from_micros(rollout.since.0);
+        rollout.state == RolloutState::Done && completed.elapsed().is_ok_and(|ago| ago > COMPLETION_IS_SEEN)
+    };
+    let is_down =
+        |task: &Task| nodes.iter().any(|it| Some(it.id) == task.node && it.state == NodeState::Down);
+    let is_well = |task: &&Task| {
+        (task.is_active() && task.observed.is_healthy() && !is_down(task))
+            || task.observed.state == TaskState::Completed
+    };
+    service.rollout.as_ref().is_some_and(is_past)
+        && wanted.is_some_and(|wanted| tasks.iter().filter(is_well).count() < wanted as usize)
 }
 
 /// `POST /services/create`

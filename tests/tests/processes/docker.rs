@@ -209,6 +209,20 @@ fn dockers_log_goes_on_at_the_stamp_of_a_line_and_misses_nothing_of_a_refused_ta
 }
 
 #[test]
+fn an_update_that_completed_earlier_does_not_tell_docker_that_a_service_is_well() {
+    let site = Site::of(Plan::preview(1, 1));
+    let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
+    let state = || site.get(".43/services/web")["UpdateStatus"]["State"].clone();
+    ctl("service create --name web --update-monitor 1s orch/mimic:1");
+    ctl("service update --env-add A=1 web");
+    assert_eq!(state(), "completed");
+    ctl("node drain --force h1");
+    site.cluster.ask("it to be left out", PATIENCE, || state().is_null().then_some(())).expect("it is");
+    ctl("node activate h1");
+    site.cluster.ask("it to be back", PATIENCE, || (state() == "completed").then_some(())).expect("it is");
+}
+
+#[test]
 fn docker_is_told_that_the_same_declaration_resumes_no_release() {
     let site = Site::start();
     let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
