@@ -219,7 +219,7 @@ impl Shipper {
         let mut parts = Vec::new();
         parts.push(0..batch.records.len());
         while let Some(part) = parts.pop() {
-            let (lines, said) = match self.offer(batch.body(part.clone(), &self.host)).await {
+            let (lines, said) = match self.offer(batch.body(part.clone(), &self.host), batch.since).await {
                 Verdict::TooLarge if part.len() > 1 => {
                     let middle = part.start.midpoint(part.end);
                     parts.extend([middle..part.end, part.start..middle]);
@@ -235,8 +235,11 @@ impl Shipper {
         self.tell(None).await;
     }
 
-    /// Sends one request until there is a verdict on it.
-    async fn offer(&mut self, body: String) -> Verdict {
+    /// Sends one request until there is a verdict on it. `since`: when its lines began to wait, which
+    /// may be before the agent's restart.
+    async fn offer(&mut self, body: String, since: Option<OffsetDateTime>) -> Verdict {
+        let waited =
+            since.and_then(|at| Duration::try_from(OffsetDateTime::now_utc() - at).ok()).unwrap_or_default();
         let (began, mut pause) = (Instant::now(), PAUSES[0]);
         let mut same: Option<(StatusCode, Instant)> = None;
         loop {
@@ -260,7 +263,7 @@ impl Shipper {
             if pause == PAUSES[0] {
                 tracing::warn!(problem, "the collector of logs does not take lines; they wait on the disk");
             }
-            if began.elapsed() > WAITING_IS_TOLD {
+            if waited + began.elapsed() > WAITING_IS_TOLD {
                 self.tell(Some(&problem)).await;
             }
             sleep(pause).await;
@@ -344,6 +347,8 @@ impl Verdict {
 struct Batch {
     text: usize,
     until: Option<Stamp>,
+    /// The time of its oldest line.
+    since: Option<OffsetDateTime>,
     sources: Vec<Source>,
     /// Each with the place of its source.
     records: Vec<(usize, Value)>,
@@ -370,10 +375,10 @@ impl Batch {
         let text = String::from_utf8_lossy(text.strip_prefix(b" ").unwrap_or(text));
         self.text += text.len();
         self.until = self.until.max(Some(at));
-        let time =
-            OffsetDateTime::parse(at.as_str(), &Rfc3339).map_or(0, OffsetDateTime::unix_timestamp_nanos);
+        let time = OffsetDateTime::parse(at.as_str(), &Rfc3339).ok();
+        self.since = self.since.into_iter().chain(time).min();
         let record = json!({
-            "timeUnixNano": time.to_string(),
+            "timeUnixNano": time.map_or(0, OffsetDateTime::unix_timestamp_nanos).to_string(),
             "body": { "stringValue": text },
             "attributes": if source.file.is_empty() {
                 attributes([("log.iostream", if stderr { "stderr" } else { "stdout" })])
@@ -468,6 +473,21 @@ mod tests {
         fs::write(place.path().join(TAKEN), "").unwrap();
         let (mut search, _) = timeout(PATIENCE, shipper.begin()).await.expect("an empty file stops nothing");
         assert_eq!(Batch::read(&mut search).records.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn lines_that_waited_before_a_restart_are_a_problem_at_the_first_failure() {
+        let (place, (events, mut heard)) = (tempfile::tempdir().unwrap(), mpsc::channel(1));
+        let collector: Collector = toml::from_str("url = \"http://127.0.0.1:1/v1/logs\"").unwrap();
+        let store = Store::new(place.path().join("logs"), Limits { total: 1 << 30, free: 0 });
+        fs::write(place.path().join(TAKEN), "2026-01-01T00:00:00.000000000Z").unwrap();
+        write(&store, "", &[("2026-01-01T00:05:00.000000000Z", "waits")]);
+        let shipper = collector.shipper(store, place.path(), "n1", events).unwrap();
+        let event = tokio::select! {
+            () = shipper.run() => None,
+            event = timeout(WAITING_IS_TOLD / 2, heard.recv()) => event.expect("it is told"),
+        };
+        assert!(matches!(event, Some(Event::Problems { problems, .. }) if problems[0].contains("takes no")));
     }
 
     #[test]
