@@ -193,7 +193,18 @@ impl Manager {
         // from any of them, unless it is one only because its node was removed.
         let is_own = |copy| copy == from && (!self.has_home(volume) || self.store.node(from).is_none());
         let own: Vec<Snapshot> = all.iter().filter(|it| it.copy.is_none_or(is_own)).cloned().collect();
-        begun.backup = Some(failover::backup(known, declared.to, &own)?);
+        let used = failover::backup(known, declared.to, &own)?;
+        // One of the time before there were copies may be far older than the data that is lost.
+        let mut since = all.iter().skip_while(|it| it.id != used.snapshot);
+        if since.next().is_some_and(|it| it.copy.is_none())
+            && since.any(|it| it.copy.is_some() && !it.foreign)
+        {
+            return Err(format!(
+                "the newest backups of volume {volume} are of copies of former replicas; restore one by its id: \
+                 orchctl volume snapshots {volume}"
+            ));
+        }
+        begun.backup = Some(used);
         Ok(())
     }
 

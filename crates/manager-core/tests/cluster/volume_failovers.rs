@@ -110,6 +110,15 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
 }
 
 #[test]
+fn backup_of_before_there_were_copies_does_not_stand_in_for_theirs() {
+    let (mut world, own, other) = world(321, None);
+    lose(&mut world, own);
+    let newer = Snapshot { copy: Some(other), ..snapshot("replica 2", false, Some(true)) };
+    work_of(&mut world, "list snapshots of", true, vec![snapshot("ancient", false, Some(true)), newer]);
+    world.until("it is refused", |world| moving(world).problem.contains("copies of former replicas"));
+}
+
+#[test]
 fn service_that_fails_over_is_not_scaled_up() {
     let (mut world, ..) = world(322, None);
     let refused = world.insist(admin(), Request::ScaleServices(vec![("db".into(), 2)])).expect_err("refused");
