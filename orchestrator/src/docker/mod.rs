@@ -72,6 +72,7 @@ type Answered = Result<Json<Value>, Refusal>;
 /// Everything that it answers, with a version before the path and without.
 pub fn router(control: Arc<Control>) -> Router {
     let listed = Arc::new(Mutex::new(services::Listed::default()));
+    let outdated = Extension(services::Outdated::default());
     let api: Router = Router::new()
         .route("/_ping", get(system::ping))
         .route("/version", get(system::version))
@@ -86,8 +87,8 @@ pub fn router(control: Arc<Control>) -> Router {
         .route("/nodes/{id}/update", post(nodes::update))
         .route("/services", get(services::list).layer(Extension(listed)))
         .route("/services/create", post(services::create))
-        .route("/services/{id}", get(services::inspect).delete(services::remove))
-        .route("/services/{id}/update", post(services::update))
+        .route("/services/{id}", get(services::inspect).layer(outdated.clone()).delete(services::remove))
+        .route("/services/{id}/update", post(services::update).layer(outdated))
         .route("/services/{id}/logs", get(logs::of_service))
         .route("/tasks", get(tasks::list))
         .route("/tasks/{id}", get(tasks::inspect))

@@ -1,10 +1,6 @@
 //! `/services`
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use ::http::{HeaderMap, StatusCode, header::CONTENT_TYPE};
 use axum::{Extension, Json, body::Body, extract::Path, response::IntoResponse};
@@ -12,11 +8,11 @@ use model::{
     command::Answer as Outcome,
     id::{Generation, ServiceId},
     network::Network,
-    node::NodeState,
     registry::HUB,
     request::{ApiError, ClusterStatus, ErrorCode, NodeView, Request, Response, ServiceRow, ServiceView},
     service::{Mode, Rollout, RolloutState, Service, ServiceSpec},
     task::{Task, TaskState},
+    time::ClusterTime,
 };
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -31,8 +27,6 @@ use crate::http::{Caller, passes_no_migration};
 
 /// Managers may touch a service between our reading and our writing; so often we look again.
 const ATTEMPTS: usize = 10;
-/// A client that waits for an update has seen its end by then; the docker CLI looks five times a second.
-const COMPLETION_IS_SEEN: Duration = Duration::from_secs(5);
 
 /// The JSON of the services as they were last listed. Clients list several times a second, and
 /// making it anew is most of what that costs.
@@ -62,6 +56,37 @@ impl Listed {
             (of, text)
         });
         text
+    }
+}
+
+/// Completed updates that are no longer shown, by their service and end.
+///
+/// Swarm forgets the last update with the next one, also if that changes nothing. The docker CLI
+/// would otherwise take the old completion for its own success, and not look at the tasks. An update
+/// without a change leaves nothing in the log, so only the manager that got it knows.
+#[derive(Clone, Default)]
+pub struct Outdated(Arc<Mutex<BTreeMap<ServiceId, ClusterTime>>>);
+
+impl Outdated {
+    /// An update has changed nothing. Of a service that is well the client need not look at the
+    /// tasks: it would wait for ever for those of workstations that are off.
+    async fn note(&self, caller: &Caller, service: &Service) -> Result<(), Refusal> {
+        let Some(done) = service.rollout.as_ref().filter(|it| it.state == RolloutState::Done) else {
+            return Ok(());
+        };
+        let (rows, view) = (rows(caller).await?, view(caller, &service.id.to_string()).await?);
+        let active = view.tasks.iter().filter(|task| task.is_active());
+        let ended_well = |task: &Task| task.observed.attempts.last().is_some_and(|it| it.exit.code == 0);
+        let resting =
+            active.clone().filter(|it| it.observed.state == TaskState::Restarting && ended_well(it));
+        let is_short = |row: &ServiceRow| row.healthy as usize + resting.count() < row.wanted as usize;
+        let crashes = active.clone().any(|task| task.failing_since.is_some() && !ended_well(task));
+        if crashes || rows.iter().find(|row| row.service.id == service.id).is_some_and(is_short) {
+            let mut all = self.0.lock().await;
+            all.retain(|id, _| rows.iter().any(|row| row.service.id == *id));
+            all.insert(service.id, done.since);
+        }
+        Ok(())
     }
 }
 
@@ -102,7 +127,11 @@ pub async fn list(
 }
 
 /// `GET /services/{id}`
-pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
+pub async fn inspect(
+    caller: Caller,
+    Path(id): Path<String>,
+    Extension(outdated): Extension<Outdated>,
+) -> Answered {
     let known = Known { networks: networks::all(&caller).await?, ..Known::default() };
     let view = view(&caller, &id).await?;
     let mut shown = service(&view.service, &known);
@@ -111,28 +140,16 @@ pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
     if view.service.previous.is_none() {
         shown["PreviousSpec"] = shown["Spec"].clone();
     }
-    if is_short_after_update(&view) {
+    let outdated = outdated.0.lock().await.get(&view.service.id).copied();
+    if view
+        .service
+        .rollout
+        .as_ref()
+        .is_some_and(|it| it.state == RolloutState::Done && Some(it.since) == outdated)
+    {
         shown.as_object_mut().map(|fields| fields.remove("UpdateStatus"));
     }
     Ok(Json(shown))
-}
-
-/// Whether a service lacks replicas, and its last update has completed some time ago. Swarm forgets
-/// that with the next update, also one that changes nothing; the docker CLI would take it for the
-/// success of such a one, and not look at the tasks.
-fn is_short_after_update(ServiceView { service, tasks, nodes, wanted }: &ServiceView) -> bool {
-    let is_past = |rollout: &Rollout| {
-        let completed = UNIX_EPOCH + Duration::from_micros(rollout.since.0);
-        rollout.state == RolloutState::Done && completed.elapsed().is_ok_and(|ago| ago > COMPLETION_IS_SEEN)
-    };
-    let is_down =
-        |task: &Task| nodes.iter().any(|it| Some(it.id) == task.node && it.state == NodeState::Down);
-    let is_well = |task: &&Task| {
-        (task.is_active() && task.observed.is_healthy() && !is_down(task))
-            || task.observed.state == TaskState::Completed
-    };
-    service.rollout.as_ref().is_some_and(is_past)
-        && wanted.is_some_and(|wanted| tasks.iter().filter(is_well).count() < wanted as usize)
 }
 
 /// `POST /services/create`
@@ -199,7 +216,13 @@ async fn create_with(
 }
 
 /// `POST /services/{id}/update`
-pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body: Body) -> Answered {
+pub async fn update(
+    caller: Caller,
+    Path(id): Path<String>,
+    params: Params,
+    Extension(outdated): Extension<Outdated>,
+    body: Body,
+) -> Answered {
     let given = declaration(&caller, body).await?;
     let version = params.number("version")?;
     let goes_back = params.one_of("rollback", &["previous", "none"])? == Some("previous");
@@ -234,6 +257,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
                 &mut spec,
             )?);
             if spec == *service.spec {
+                outdated.note(&caller, &service).await?;
                 // Swarm would go on with it, and each pipeline that is repeated would cost a replica.
                 let is_paused = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
                 warnings.extend(is_paused.then(|| {
@@ -435,7 +459,7 @@ fn status(rollout: &Rollout) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use model::{id::NetworkId, network::NetworkSpec, service::TemplateVersion, time::ClusterTime};
+    use model::{id::NetworkId, network::NetworkSpec, service::TemplateVersion};
 
     use super::*;
 

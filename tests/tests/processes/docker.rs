@@ -215,11 +215,23 @@ fn an_update_that_completed_earlier_does_not_tell_docker_that_a_service_is_well(
     let state = || site.get(".43/services/web")["UpdateStatus"]["State"].clone();
     ctl("service create --name web --update-monitor 1s orch/mimic:1");
     ctl("service update --env-add A=1 web");
+    let repeat = || {
+        let shown = site.get(".43/services/web");
+        let path = format!(".43/services/web/update?version={}", shown["Version"]["Index"]);
+        assert!(site.ask(Method::POST, &path, &[], &shown["Spec"]).0.is_success());
+    };
+    repeat();
     assert_eq!(state(), "completed");
     ctl("node drain --force h1");
-    site.cluster.ask("it to be left out", PATIENCE, || state().is_null().then_some(())).expect("it is");
+    assert_eq!(state(), "completed");
+    repeat();
+    assert_eq!(state(), Value::Null);
+    // A replica that crashes runs for moments.
     ctl("node activate h1");
-    site.cluster.ask("it to be back", PATIENCE, || (state() == "completed").then_some(())).expect("it is");
+    site.cluster.wait_healthy("web", 1, PATIENCE).expect("it is back");
+    assert_eq!(state(), Value::Null);
+    ctl("service update --env-add A=2 web");
+    assert_eq!(state(), "completed");
 }
 
 #[test]
