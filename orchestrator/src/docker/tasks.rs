@@ -341,8 +341,9 @@ fn row(service: &Service, task: &Task, known: &Known, created: ClusterTime) -> V
         },
         "NetworksAttachments": observed.addresses.iter().filter_map(attached).collect::<Vec<_>>(),
     });
-    // Another task may have them by now, and Prometheus would take it for this one.
-    if observed.state.is_terminal() {
+    // Another task may have them by now, and Prometheus would take it for this one. Without its
+    // service it would be a target without a name.
+    if observed.state.is_terminal() || service.removing {
         (shown["NetworksAttachments"], shown["Status"]["PortStatus"]) = (json!([]), json!({}));
     }
     if service.job.is_some() {
