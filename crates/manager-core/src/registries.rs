@@ -18,10 +18,10 @@ use model::{
     container::PullPolicy,
     id::ServiceId,
     registry::{DefaultRegistry, ImageName, RegistrySpec, names_contents, tells_registry},
-    request::{ApiError, ErrorCode, RegistrySaid, Request, Response},
+    request::{ApiError, ErrorCode, RegistrySaid, Request, Response, Waiting},
     service::{ImagePin, ServiceSpec},
     signature::FoundSignature,
-    time::Instant,
+    time::{ClusterTime, Instant},
     validate::Problem,
 };
 
@@ -132,6 +132,8 @@ pub(crate) struct Open {
 pub(crate) struct Registries {
     pub(crate) open: BTreeMap<u64, Open>,
     said: BTreeMap<String, RegistrySaid>,
+    /// By host: the image for which it refuses the login, and since when.
+    denied: BTreeMap<String, (String, ClusterTime)>,
     /// What images mean, and until when that is taken for true. A registry's answer holds for all
     /// services (`None`), a node's for the one that it was asked about.
     pub(crate) fresh: BTreeMap<(String, Option<ServiceId>), (ImagePin, Instant)>,
@@ -311,6 +313,13 @@ impl Manager {
             Ok(_) | Err(RegistryRefusal::Missing(_)) => None,
             Err(refusal) => Some(refusal.to_string()),
         };
+        match (&answer, &image) {
+            (Err(RegistryRefusal::Denied(_)), Some(image)) => {
+                lead.registries.denied.entry(host.clone()).or_insert((String::new(), at)).0.clone_from(image);
+            }
+            (Ok(_), _) => drop(lead.registries.denied.remove(&host)),
+            (Err(_), _) => {}
+        }
         // A login that is refused says nothing of one that is declared.
         let is_declared = self.store.registries().iter().any(|it| it.spec.host == host);
         if image.is_some() || problem.is_none() || !is_declared {
@@ -436,6 +445,18 @@ impl Manager {
                 self.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
             }
         }
+    }
+
+    /// Registries that refuse the login for an image that is in use. Not for another one: they
+    /// answer so to a mistyped name too.
+    pub(crate) fn registries_waiting(&self) -> impl Iterator<Item = Waiting> {
+        self.lead.iter().flat_map(|lead| &lead.registries.denied).filter_map(|(host, (image, since))| {
+            self.store.registries().iter().find(|it| it.spec.host == *host)?;
+            self.store.services().find(|it| it.spec.template.container.has_image(image))?;
+            let why = "it refuses the login, so that releases and crons keep older images and nodes cannot \
+                       pull: orchctl registry ls";
+            Some(Waiting::new(format!("registry {host}"), why.into(), *since))
+        })
     }
 
     /// A list of objects; of registries with what each said to this leader.

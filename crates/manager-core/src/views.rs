@@ -206,6 +206,7 @@ impl Manager {
         let rehearsal = "it was restored as a rehearsal: it backs up no volume and orders no certificate";
         list.extend(self.store.is_rehearsal().then(|| waiting("cluster", rehearsal.into())));
         list.extend(self.logins_waiting());
+        list.extend(self.registries_waiting());
         list.extend(self.joiner_views().into_iter().map(|view| {
             let why = format!("it waits to be approved: orchctl manager approve {}", view.name);
             Waiting::new(format!("manager {}", view.name), why, view.since)

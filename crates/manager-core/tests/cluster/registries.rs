@@ -374,3 +374,20 @@ fn login_that_is_kept_does_not_go_over_plain_http_from_now_on() {
     assert!(put(true).expect_err("refused").to_string().contains("unencrypted"));
     put(false).expect("as before");
 }
+
+#[test]
+fn login_that_is_refused_for_an_image_in_use_waits_for_a_person() {
+    let is_listed = |world: &mut World| match world.insist(admin(), Request::GetStatus) {
+        Ok(Response::Status(status)) => status.waiting.iter().any(|it| it.what == "registry reg.example"),
+        other => panic!("{other:?}"),
+    };
+    let mut world = with_service(refuses);
+    assert!(is_listed(&mut world));
+    world.registry = Some(knows_everything);
+    declare(&mut world, true).expect("another password");
+    assert!(!is_listed(&mut world));
+    let mut world = with_service(refuses);
+    world.admin(Request::RemoveService("web".into()));
+    world.until("it is gone", |world| world.store(ONE).services().next().is_none());
+    assert!(!is_listed(&mut world), "its name was mistyped");
+}
