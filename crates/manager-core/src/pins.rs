@@ -299,6 +299,9 @@ impl Manager {
         match outcome.and_then(|pin| sound(image, pin, &self.store.default_registry())) {
             Ok(pin) => {
                 for (service, template) in same {
+                    if from.is_some_and(|from| self.ask_newer_node((service, template), &pin, from)) {
+                        continue;
+                    }
                     let command = Command::PinImage { service, template, pin: pin.clone() };
                     self.propose_own(command, Purpose::Nobody);
                 }
@@ -313,6 +316,35 @@ impl Manager {
             }
             Err(why) => self.nobody_knows(image, &why, same),
         }
+    }
+
+    /// Whether another node is asked, since the one `from` has answered with a build that the service
+    /// has left behind, as a workstation does that was off when the next one was loaded. One that
+    /// has run the release before knows better, also if the tag was moved back on purpose.
+    fn ask_newer_node(&mut self, key: Key, answer: &ImagePin, from: u64) -> bool {
+        let newer = || {
+            let service = self.store.service(key.0)?;
+            let image = &service.template_of(key.1)?.container.image;
+            let last = pin_before(service, key.1, |other| other.container.image == *image)?;
+            let (ImagePin::LocalId(id), ImagePin::LocalId(last)) = (answer, last) else { return None };
+            let tasks = || self.store.tasks_of_service(key.0);
+            let is_old = service.pins.values().any(|pin| pin == answer)
+                || tasks().any(|task| *task.observed.image == **id);
+            let ran = tasks().filter(|task| is_old && id != last && *task.observed.image == **last);
+            let can_say = |task: &&Task| {
+                task.node.and_then(|id| self.store.node(id)).is_some_and(|it| it.facts.engine_ok)
+            };
+            let others: Vec<u64> =
+                ran.filter(can_say).filter_map(|task| Some(self.agent_of(task.node)?.0)).collect();
+            Some((*others.first().filter(|_| !others.contains(&from))?, image.clone()))
+        };
+        let Some((other, image)) = newer() else { return false };
+        let connection = self.ask_for_pin(key, &image, other).then_some(other);
+        let until = self.now.mono + self.config.knobs.pin_patience;
+        self.change_asked(|of, ask| {
+            (*of == key).then(|| Ask::Waiting { connection, until, failures: ask.failures() })
+        });
+        true
     }
 
     /// Neither a registry nor a node could say what the tag of these templates means.

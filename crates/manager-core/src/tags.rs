@@ -89,7 +89,12 @@ impl Manager {
         };
         let has_image =
             |task: &&Task| task.observed.is_healthy() || task.observed.state == TaskState::Completed;
-        let tasks = self.store.tasks_of_service(service.id).filter(has_image);
+        let mut tasks: Vec<&Task> = self.store.tasks_of_service(service.id).filter(has_image).collect();
+        // A node that runs another build may not have got the newest one.
+        if let Some(ImagePin::LocalId(id)) = service.pins.get(&service.template) {
+            tasks.sort_by_key(|task| *task.observed.image != **id);
+        }
+        let tasks = tasks.into_iter();
         let theirs = tasks.filter_map(|task| sessions.by_node.get_key_value(&task.node?));
         let (_, connection) = theirs.chain(&sessions.by_node).find(|(node, connection)| {
             is_open(connection) && self.store.node(**node).is_some_and(|node| node.facts.engine_ok)

@@ -307,7 +307,10 @@ impl Agent {
                 DesiredState::Running | DesiredState::Standby | DesiredState::Stopped => continue,
             };
             self.states.insert(*id, next);
-            reports.push(report(*id, next));
+            let mut report = report(*id, next);
+            let image = self.images.get(&assignment.container.image);
+            report.observed.image = image.map(|id| id.as_str().into()).unwrap_or_default();
+            reports.push(report);
         }
         self.states.retain(|id, _| self.held.contains_key(id));
         reports

@@ -187,6 +187,38 @@ fn node_says_what_a_tag_means_by_now_where_no_declared_registry_does() {
     assert_eq!(release(&world), (4, Some(pin)));
 }
 
+#[test]
+fn node_that_has_missed_a_build_does_not_bring_the_one_before_back() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "other.example");
+    agent(&mut world, node).images.insert(OWN.into(), digest("7"));
+    create(&mut world, OWN);
+    agent(&mut world, node).images.insert(OWN.into(), digest("8"));
+    deploy(&mut world, OWN).expect("accepted");
+    settled(&mut world);
+    let stale = world.join_node();
+    agent(&mut world, stale).images.insert(OWN.into(), digest("7"));
+    let only_there = |spec: &mut ServiceSpec| {
+        (spec.template.force, spec.update.order) = (spec.template.force + 1, UpdateOrder::StartFirst);
+        spec.template.placement.constraints = Vec::from_iter(format!("node.id=={stale}").parse());
+    };
+    world.run_for(Duration::from_secs(60));
+    update(&mut world, only_there);
+    assert_eq!(release(&world), (3, Some(ImagePin::LocalId(digest("8")))));
+    // Nor is it the one that a deployment asks.
+    update(&mut world, |spec| {
+        (spec.mode, spec.template.placement) = (Mode::Replicated(2), Default::default())
+    });
+    world.run_for(Duration::from_secs(60));
+    let before = release(&world);
+    deploy(&mut world, OWN).expect("nothing new");
+    assert_eq!(release(&world), before);
+    // The tag may be moved back on purpose.
+    agent(&mut world, node).images.insert(OWN.into(), digest("7"));
+    world.run_for(Duration::from_secs(60));
+    update(&mut world, only_there);
+    assert_eq!(release(&world).1, Some(ImagePin::LocalId(digest("7"))));
+}
+
 /// Changes the declaration of `web`.
 fn update(world: &mut World, change: impl FnOnce(&mut ServiceSpec)) {
     let (expected, mut spec) = (web(world).generation, (*web(world).spec).clone());
