@@ -43,7 +43,7 @@ use crate::{
     output::{self, progress::Progress},
     wait::{
         self, Target,
-        converge::{Expected, is_between_crashes, is_scaling_down},
+        converge::{Expected, is_between_crashes, is_scaling_down, unpinned},
     },
 };
 
@@ -302,13 +302,18 @@ pub(super) async fn run(
     Ok(Code::DONE)
 }
 
-/// The unchanged services that still scale down, or keep crashing. Their list shows neither.
+/// The unchanged services that still scale down, or keep crashing. Their list shows neither. Warns of
+/// the others if a replica runs another image than is meant.
 async fn restless(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
     for service in plan.services.iter().filter(|service| service.change == Change::Same) {
         let seen = if_there(wait::view(client, service.name.clone()).await)?;
-        if seen.is_some_and(|(view, _)| is_scaling_down(&view) || is_between_crashes(&view)) {
+        let Some((view, _)) = seen else { continue };
+        if is_scaling_down(&view) || is_between_crashes(&view) {
             names.push(service.name.clone());
+        } else {
+            // Nothing has waited for a replica that a drain has moved, or for a workstation's.
+            unpinned(&view).into_iter().for_each(output::warn);
         }
     }
     Ok(names)
