@@ -112,6 +112,19 @@ impl Lack {
     }
 }
 
+fn label<'n>(node: &'n Node, key: &str) -> Option<&'n String> {
+    node.spec.labels.get(key).or_else(|| node.facts.labels.get(key))
+}
+
+/// The first label that a template names and a node lacks.
+pub(crate) fn lacking_label(template: &Clear, node: &Node) -> Option<String> {
+    let pieces = template::parse(std::str::from_utf8(template.reveal()).ok()?).ok()?;
+    pieces.into_iter().find_map(|piece| match piece {
+        Piece::Value(Value::NodeLabel(key)) if label(node, &key).is_none() => Some(key),
+        _ => None,
+    })
+}
+
 /// A template for one task.
 fn fill(
     value: &Clear,
@@ -132,8 +145,7 @@ fn fill(
             Piece::Value(Value::NodeHostname) => filled.extend(node.facts.hostname.bytes()),
             Piece::Value(Value::NodeId) => filled.extend(node.id.to_string().bytes()),
             Piece::Value(Value::NodeLabel(key)) => {
-                let label = node.spec.labels.get(&key).or_else(|| node.facts.labels.get(&key));
-                let label = label.ok_or_else(|| {
+                let label = label(node, &key).ok_or_else(|| {
                     wrong(format!("node {} has no label {key}, which it names", node.facts.hostname))
                 })?;
                 filled.extend(label.bytes());

@@ -10,18 +10,20 @@ use model::{
     command::Command,
     container::ContainerSpec,
     cron::Cron,
-    item::{Item, ItemKind, ItemSpec, NewVersion},
+    item::{FileMount, Item, ItemKind, ItemSpec, NewVersion},
+    node::Node,
     obstacle,
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
     sealed::{Clear, DataKeys, KeyId},
     service::{Rollout, Service, ServiceSpec},
+    task::{Task, TaskState},
     template,
     validate::{Problem, validate_certificate, validate_certificate_dates, validate_template},
 };
 use seal::{Of, Place, SealError};
 
-use crate::{Manager, admit::not_found, pins::has_same_contents};
+use crate::{Manager, admit::not_found, files::lacking_label, pins::has_same_contents};
 
 /// Whether a release is held back that changes more than values. One that failed for a wrong value
 /// is mended by the next.
@@ -29,6 +31,10 @@ fn is_on_trial(service: &Service) -> bool {
     let held = service.rollout.as_ref().filter(|rollout| rollout.is_held() && !rollout.is_paused_rollback());
     let before = held.and_then(|rollout| service.template_of(rollout.from?));
     before.is_some_and(|before| !has_same_contents(before, &service.spec.template))
+}
+
+fn is_running(task: &Task) -> bool {
+    task.is_active() && task.observed.state == TaskState::Running
 }
 
 /// Names of the services and crons that have a version of a secret or config.
@@ -115,11 +121,47 @@ impl Manager {
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }
         }
+        for service in self.store.services().filter(follows).filter(|it| spec.template && it.job.is_none()) {
+            let runs = self.store.replicas_of_service(service.id).filter(|task| is_running(task));
+            let mut nodes = runs.filter_map(|task| self.store.node(task.node?));
+            if let Some((key, node)) = nodes.find_map(|node| Some((lacking_label(value, node)?, node))) {
+                let message = format!(
+                    "service {} runs on node {}, which has no label {key}, and the new value names it: first give \
+                     the node that label, or constrain the service to others",
+                    service.spec.name, node.facts.hostname
+                );
+                return Err(ApiError::new(ErrorCode::Conflict, message));
+            }
+        }
         let skips = |service: &&Service| service.is_rolling() && self.may_skip(service);
         let skipping =
             self.store.services().filter(follows).filter(skips).map(|it| it.spec.name.clone()).collect();
         except.retain(|name| self.store.service_by_name(name).is_some());
         Ok(Command::UpdateItem { kind, name, version, except, skipping })
+    }
+
+    /// # Errors
+    /// A replica on a node could not start there again once that is `changed`: a template of its
+    /// names a label which the node has now.
+    pub(crate) fn keeps_labels_of_templates(&self, node: &Node, changed: &Node) -> Result<(), ApiError> {
+        let lacked = |mount: &FileMount| {
+            let item = self.store.item(ItemKind::Config, &mount.name).filter(|item| item.spec.template)?;
+            let value =
+                self.unseal(item, mount.version?).ok().filter(|it| lacking_label(it, node).is_none())?;
+            Some((mount.name.clone(), lacking_label(&value, changed)?))
+        };
+        let found = self.store.tasks_on_node(node.id).filter(|task| is_running(task)).find_map(|task| {
+            let service = self.store.service(task.service)?;
+            let template = service.template_of(task.template).filter(|it| it.placement.admits(changed))?;
+            Some((&service.spec.name, template.container.configs.iter().find_map(lacked)?))
+        });
+        let Some((service, (config, key))) = found else { return Ok(()) };
+        let message = format!(
+            "node {} keeps its labels: config {config} of service {service} names {key}, and its replica could not \
+             start there again; orchctl node update --force changes them all the same",
+            node.facts.hostname
+        );
+        Err(ApiError::new(ErrorCode::Conflict, message))
     }
 
     pub(crate) fn remove_item(&self, kind: ItemKind, name: String) -> Result<Command, ApiError> {

@@ -178,6 +178,31 @@ fn a_template_is_filled_in_for_the_task_and_needs_its_secrets_mounted() {
 }
 
 #[test]
+fn a_replica_that_runs_does_not_lose_a_label_that_its_template_names() {
+    let mut world = World::new(75);
+    let node = world.join_node();
+    let relabel = |change| Request::UpdateNode { node: node.to_string(), change };
+    world.admin(relabel(NodeChange { set_labels: vec![("rack".into(), "b".into())], ..Default::default() }));
+    let config = item(ItemKind::Config, "app.conf", true);
+    world.admin(Request::CreateItem { spec: config, value: Clear::new("{{ node.labels.rack }}") });
+    let mut spec = mounting(&[]);
+    spec.template.container.configs = vec![FileMount { name: "app.conf".into(), ..FileMount::default() }];
+    declare(&mut world, spec).expect("declared");
+    world.until("it runs", |world| world.store(ONE).tasks().any(|task| task.observed.is_healthy()));
+    let update = |text: &str| {
+        let (kind, name, value) = (ItemKind::Config, "app.conf".into(), Clear::new(text.to_owned()));
+        Request::UpdateItem { kind, name, value, same: false, except: Vec::new() }
+    };
+    let refused = world.insist(admin(), update("{{ node.labels.rakc }}")).expect_err("it is mistyped");
+    assert!(refused.message.contains("has no label rakc"), "{refused}");
+    let remove = |if_room| NodeChange { remove_labels: vec!["rack".into()], if_room, ..Default::default() };
+    let refused = world.insist(admin(), relabel(remove(true))).expect_err("it would not start again");
+    assert!(refused.message.contains("config app.conf of service web names rack"), "{refused}");
+    world.admin(update("in {{ node.labels.rack }}"));
+    world.admin(relabel(remove(false)));
+}
+
+#[test]
 fn nobody_reads_a_secret_back_and_a_config_is_shown() {
     let mut world = World::new(76);
     create(&mut world, "db", VALUE);
