@@ -172,7 +172,15 @@ pub fn with_new_secret(service: &mut Service) -> ItemView {
     service.spec = Arc::new(before.with_version(kind, &name, 2));
     service.previous = Some(Arc::new(before));
     let (by, mounted_by) = (Identity::Manager(MemberId(1)), vec![service.spec.name.clone()]);
-    let newest = ItemVersionView { number: 2, size: 3, by, at, mounted_by, kept_for: Vec::new() };
+    let newest = ItemVersionView {
+        number: 2,
+        size: 3,
+        by,
+        at,
+        mounted_by,
+        kept_for: Vec::new(),
+        still_used_by: Vec::new(),
+    };
     let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
     ItemView { spec, versions: vec![newest], created: at, updated: at, value: None }
 }

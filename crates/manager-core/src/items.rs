@@ -43,6 +43,8 @@ struct Users {
     mounted_by: Vec<String>,
     /// Only for a way back.
     kept_for: Vec<String>,
+    /// Those of them with a container that has it.
+    still_used_by: Vec<String>,
 }
 
 fn versions_in(container: &ContainerSpec, kind: ItemKind) -> impl Iterator<Item = (&str, u64)> {
@@ -331,6 +333,12 @@ impl Manager {
             let mounted: BTreeSet<_> = versions_in(&service.spec.template.container, kind).collect();
             let kept: BTreeSet<_> = service.containers().flat_map(|it| versions_in(it, kind)).collect();
             kept.difference(&mounted).for_each(|key| all.entry(*key).or_default().kept_for.push(own.clone()));
+            let tasks = self.store.tasks_of_service(service.id).take_while(|_| kept != mounted);
+            let templates =
+                tasks.filter(|it| it.may_have_container()).filter_map(|it| service.template_of(it.template));
+            let used: BTreeSet<_> = templates.flat_map(|it| versions_in(&it.container, kind)).collect();
+            used.difference(&mounted)
+                .for_each(|key| all.entry(*key).or_default().still_used_by.push(own.clone()));
             let ports = service.spec.ports.iter().filter(|_| kind == ItemKind::Secret);
             let names =
                 ports.filter_map(|port| port.certificate().map(str::to_owned).or_else(|| port.ordered()));
@@ -351,7 +359,7 @@ impl Manager {
 
     fn item_view(&self, item: &Item, users: &BTreeMap<(&str, u64), Users>) -> ItemView {
         let versions = item.versions.iter().map(|version| {
-            let Users { mounted_by, kept_for } =
+            let Users { mounted_by, kept_for, still_used_by } =
                 users.get(&(&item.spec.name, version.number)).cloned().unwrap_or_default();
             ItemVersionView {
                 number: version.number,
@@ -360,6 +368,7 @@ impl Manager {
                 at: version.at,
                 mounted_by,
                 kept_for,
+                still_used_by,
             }
         });
         ItemView {

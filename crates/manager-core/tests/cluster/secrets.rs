@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use manager_core::Config;
 use model::{
+    cluster::{Object, ObjectKind},
     command::Answer,
+    freeze::{FreezeSpec, Window},
     id::{MemberId, NodeId, TaskId},
     item::{FileMount, ItemKind, ItemSpec},
     node::NodeClass,
@@ -13,6 +15,7 @@ use model::{
     sealed::{Clear, KeyId},
     service::ServiceSpec,
     session::{AgentMessage, FileAnswer},
+    time::ClusterTime,
 };
 
 use crate::world::{ONE, TWO, World, admin, spec, told};
@@ -200,6 +203,29 @@ fn a_replica_that_runs_does_not_lose_a_label_that_its_template_names() {
     assert!(refused.message.contains("config app.conf of service web names rack"), "{refused}");
     world.admin(update("in {{ node.labels.rack }}"));
     world.admin(relabel(remove(false)));
+}
+
+#[test]
+fn a_version_says_whose_replicas_still_have_it() {
+    let mut world = World::new(73);
+    world.join_node();
+    create(&mut world, "db", "one");
+    declare(&mut world, mounting(&["db"])).expect("declared");
+    world.until("it runs", |world| world.store(ONE).tasks().any(|task| task.observed.is_healthy()));
+    let windows = vec![Window { from: ClusterTime(1), until: ClusterTime(u64::MAX) }];
+    let freeze = FreezeSpec { name: "beam".into(), windows, ..FreezeSpec::default() };
+    world.admin(Request::put(Object::Freeze(freeze.into())));
+    update(&mut world, "db", "two");
+    let users = |world: &mut World| match world
+        .admin(Request::GetItem { kind: ItemKind::Secret, name: "db".into() })
+    {
+        Response::Item(item) => item.versions[0].still_used_by.clone(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(users(&mut world), ["web"]);
+    world.admin(Request::delete(ObjectKind::Freeze, "beam"));
+    world.run_for(Duration::from_secs(60));
+    assert!(users(&mut world).is_empty());
 }
 
 #[test]

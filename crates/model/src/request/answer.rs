@@ -652,6 +652,9 @@ pub struct ItemVersionView {
     pub mounted_by: Vec<String>,
     /// Services with a kept release that mounts it.
     pub kept_for: Vec<String>,
+    /// Those of them with a replica that has not been replaced yet, or stands by.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub still_used_by: Vec<String>,
 }
 
 /// The data keys as they are shown.
