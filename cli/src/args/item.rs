@@ -15,7 +15,8 @@ pub enum SecretCommand {
                             orchctl service update --secret-add db-password,mode=0400,uid=1000 ispyb")]
     Create(ItemCreate),
     /// Give a secret a new value; the services that mount it get it as a release, one replica after the other
-    #[command(after_help = "The way back: orchctl service rollback SERVICE brings the old value back.")]
+    #[command(after_help = "The way back: orchctl service rollback SERVICE brings the old value back.\n\
+                            Not the certificate of a published port: update that with the old file.")]
     Update(ItemUpdate),
     /// List secrets, without their values
     Ls(ListFlags),

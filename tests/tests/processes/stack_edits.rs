@@ -721,3 +721,34 @@ fn prune_ends_a_cron_before_the_service_that_its_runs_use() {
     let [cron, db] = ["cron s-dump is not", "service s_db is not"].map(|line| said.err.find(line));
     assert!(said.code == 0 && cron.is_some() && cron < db, "{said:?}");
 }
+
+#[test]
+fn service_that_was_rolled_back_to_an_older_external_secret_is_told_of() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let text = "secrets: { key: { external: true } }\n\
+                services: { web: { image: 'app:1', secrets: [key], deploy: { replicas: 0 } } }";
+    let run = |verb: &str| ctl.say_to(&["stack", verb, "-c", "-", "s"], text);
+    ends(ctl.say_to(&["secret", "create", "key", "-"], "one"), 0, "");
+    ends(run("deploy"), 0, "");
+    ends(ctl.say_to(&["secret", "update", "key", "-"], "two"), 0, "");
+    assert!(!run("deploy").err.contains("keeps version"));
+    ctl.ok(&["service", "rollback", "s_web"]).expect("it is back");
+    for verb in ["diff", "deploy"] {
+        ends(run(verb), 0, "s_web keeps version 1 of secret key, whose newest is 2");
+    }
+}
+
+#[test]
+fn failed_deployment_says_that_its_certificate_stays() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let run = |more: &str| {
+        let made = rcgen::generate_simple_self_signed(["web.example".to_owned()]).expect("made");
+        let pem = made.cert.pem() + &made.signing_key.serialize_pem();
+        let fields = format!("x-orch: {{ publish: '8443:80,tls=s_tls' }}, {more}");
+        deploy_below(&cluster, "s", &format!("secrets: {{ tls: {{ content: {pem:?} }} }}"), &fields)
+    };
+    ends(run(""), 0, "");
+    let said = run("privileged: true");
+    assert!(said.code != 0 && said.err.contains("new certificate s_tls; that is not taken back"), "{said:?}");
+}

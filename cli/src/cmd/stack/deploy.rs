@@ -90,6 +90,7 @@ pub(super) async fn run(
         output::warn(format!("cron {cron} stays suspended: orchctl cron resume {cron}"));
     }
     present.late_labels(stack).into_iter().chain(present.left_volumes(stack)).for_each(output::warn);
+    present.older_values(stack, &plan).into_iter().for_each(output::warn);
     advise(&plan, &present);
     let mut targets = Vec::new();
     let (mut changed, mut given_up) = (Vec::new(), Vec::new());
@@ -551,6 +552,10 @@ async fn prepare(
         if !services.is_empty() {
             let (StackFile { kind, name, .. }, others) = (file, services.join(", "));
             spread.push(format!("the new value of {kind} {name} has gone to {others}, outside these files"));
+        }
+        let presenting = present.presenting(file).join(", ");
+        if !presenting.is_empty() && present.newest(file.kind, &file.name) < Some(version) {
+            spread.push(format!("the ports of {presenting} present the new certificate {}", file.name));
         }
         stored.push(version);
         index = at;

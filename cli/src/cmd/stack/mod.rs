@@ -330,6 +330,7 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
         }
     }
     let plan = Plan::new(stack, &present, 0);
+    present.older_values(stack, &plan).into_iter().for_each(output::warn);
     let effects = admit::effects(&client, &plan, &present).await?;
     let mut refused = match migrations::no_job_runs_ahead(&client, &plan, &present, None).await {
         Err(refusal) if refusal.api == Some(ErrorCode::Frozen) => Some(refusal.to_string()),

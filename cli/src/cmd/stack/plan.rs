@@ -13,6 +13,7 @@ use model::{
     job::JobState,
     network::NetworkSpec,
     request::{ErrorCode, ItemView},
+    route::IngressPort,
     service::{Mode, Service, ServiceSpec},
     stack::{DEPLOYED, DIGEST, REMOVED},
 };
@@ -277,6 +278,35 @@ impl Present {
             }
         }
         warnings
+    }
+
+    /// A warning for each service that goes on with an older secret or config after the `plan`: its
+    /// profile is left out, or it was rolled back to one that is external.
+    pub fn older_values(&self, stack: &Stack, plan: &Plan) -> Vec<String> {
+        let left_out = stack.left_out.iter().filter_map(|name| Some(&*self.service(name)?.spec));
+        let mut warnings = Vec::new();
+        for spec in plan.services.iter().map(|it| &it.spec).chain(left_out).filter(|it| it.job.is_none()) {
+            for (kind, FileMount { name, version, .. }) in spec.template.container.files() {
+                if let Some((own, newest)) =
+                    version.zip(self.newest(kind, name)).filter(|(own, new)| own < new)
+                {
+                    warnings.push(format!(
+                        "service {} keeps version {own} of {kind} {name}, whose newest is {newest}; orchctl {kind} \
+                         update with that value brings it",
+                        spec.name
+                    ));
+                }
+            }
+        }
+        warnings
+    }
+
+    /// The services of the stack whose ports present a secret as their certificate.
+    pub fn presenting(&self, file: &StackFile) -> Vec<&str> {
+        let presents =
+            |port: &IngressPort| file.kind == ItemKind::Secret && port.certificate() == Some(&file.name);
+        let all = self.services.iter().filter(|service| service.spec.ports.iter().any(presents));
+        all.map(|service| service.spec.name.as_str()).collect()
     }
 
     /// Whether the networks that are there can stay as they are.
