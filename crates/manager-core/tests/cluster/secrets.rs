@@ -214,7 +214,7 @@ fn a_version_says_whose_replicas_still_have_it() {
     world.until("it runs", |world| world.store(ONE).tasks().any(|task| task.observed.is_healthy()));
     let windows = vec![Window { from: ClusterTime(1), until: ClusterTime(u64::MAX) }];
     let freeze = FreezeSpec { name: "beam".into(), windows, ..FreezeSpec::default() };
-    world.admin(Request::put(Object::Freeze(freeze.into())));
+    world.admin(Request::put(Object::Freeze(freeze)));
     update(&mut world, "db", "two");
     let users = |world: &mut World| match world
         .admin(Request::GetItem { kind: ItemKind::Secret, name: "db".into() })
