@@ -56,6 +56,8 @@ enum Ask {
 #[derive(Default)]
 pub(crate) struct Pins {
     asked: BTreeMap<Key, Ask>,
+    /// What a node has answered while a [newer one](Manager::ask_newer_node) is asked.
+    first_answers: BTreeMap<Key, ImagePin>,
     /// Services that have changed and whose template has no pin.
     changed: BTreeSet<ServiceId>,
     /// Read once for all new tasks of one state, which is that of the log's index `seen_at`.
@@ -85,6 +87,7 @@ impl Pins {
                     service.template_of(*template).is_some() && !service.pins.contains_key(template)
                 })
         });
+        self.first_answers.retain(|key, _| self.asked.contains_key(key));
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
@@ -292,7 +295,15 @@ impl Manager {
             let template = self.store.service(*service).and_then(|service| service.template_of(*template));
             template.is_some_and(|template| template.container.image == image)
         });
-        let same: Vec<Key> = same.collect();
+        let mut same: Vec<Key> = same.collect();
+        // The newer node no longer has the tag: then the first one's counts, and no registry's.
+        same.retain(|&(service, template)| {
+            let first =
+                self.lead.as_mut().and_then(|lead| lead.pins.first_answers.remove(&(service, template)));
+            let Some(pin) = first.filter(|_| outcome.is_err()) else { return true };
+            self.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
+            false
+        });
         if same.is_empty() {
             return;
         }
@@ -318,19 +329,18 @@ impl Manager {
         }
     }
 
-    /// Whether another node is asked, since the one `from` has answered with a build that the service
-    /// has left behind, as a workstation does that was off when the next one was loaded. One that
-    /// has run the release before knows better, also if the tag was moved back on purpose.
+    /// Whether another node is asked, since the one `from` has answered with the build of an older
+    /// release, as a workstation does that was off when the next one was loaded. One that has run
+    /// the release before knows better, also if the tag was moved back on purpose.
     fn ask_newer_node(&mut self, key: Key, answer: &ImagePin, from: u64) -> bool {
         let newer = || {
             let service = self.store.service(key.0)?;
             let image = &service.template_of(key.1)?.container.image;
             let last = pin_before(service, key.1, |other| other.container.image == *image)?;
             let (ImagePin::LocalId(id), ImagePin::LocalId(last)) = (answer, last) else { return None };
-            let tasks = || self.store.tasks_of_service(key.0);
-            let is_old = service.pins.values().any(|pin| pin == answer)
-                || tasks().any(|task| *task.observed.image == **id);
-            let ran = tasks().filter(|task| is_old && id != last && *task.observed.image == **last);
+            let is_old = id != last && service.pins.values().any(|pin| pin == answer);
+            let ran =
+                self.store.tasks_of_service(key.0).filter(|task| is_old && *task.observed.image == **last);
             let can_say = |task: &&Task| {
                 task.node.and_then(|id| self.store.node(id)).is_some_and(|it| it.facts.engine_ok)
             };
@@ -340,6 +350,7 @@ impl Manager {
         };
         let Some((other, image)) = newer() else { return false };
         let connection = self.ask_for_pin(key, &image, other).then_some(other);
+        self.lead.iter_mut().for_each(|lead| drop(lead.pins.first_answers.insert(key, answer.clone())));
         let until = self.now.mono + self.config.knobs.pin_patience;
         self.change_asked(|of, ask| {
             (*of == key).then(|| Ask::Waiting { connection, until, failures: ask.failures() })

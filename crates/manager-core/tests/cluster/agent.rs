@@ -33,6 +33,8 @@ pub struct Agent {
     pub resolves: bool,
     /// Images that its engine has of no registry, by name, with their ids.
     pub images: BTreeMap<String, String>,
+    /// Which of those each task began with.
+    ran: BTreeMap<TaskId, String>,
     /// Its engine can ask registries what they have.
     pub reaches_registries: bool,
     /// The digit of the digest that its own tags have, which it tells when no registry answers.
@@ -96,6 +98,7 @@ impl Agent {
             arriving: None,
             resolves: true,
             images: BTreeMap::new(),
+            ran: BTreeMap::new(),
             reaches_registries: true,
             stale_digit: None,
             volumes: Vec::new(),
@@ -308,8 +311,8 @@ impl Agent {
             };
             self.states.insert(*id, next);
             let mut report = report(*id, next);
-            let image = self.images.get(&assignment.container.image);
-            report.observed.image = image.map(|id| id.as_str().into()).unwrap_or_default();
+            let tagged = self.images.get(&assignment.container.image).cloned().unwrap_or_default();
+            report.observed.image = self.ran.entry(*id).or_insert(tagged).as_str().into();
             reports.push(report);
         }
         self.states.retain(|id, _| self.held.contains_key(id));

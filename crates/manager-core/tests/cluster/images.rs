@@ -189,20 +189,8 @@ fn node_says_what_a_tag_means_by_now_where_no_declared_registry_does() {
 
 #[test]
 fn node_that_has_missed_a_build_does_not_bring_the_one_before_back() {
-    let (mut world, node) = site(DefaultRegistry::Disabled, "other.example");
-    agent(&mut world, node).images.insert(OWN.into(), digest("7"));
-    create(&mut world, OWN);
-    agent(&mut world, node).images.insert(OWN.into(), digest("8"));
-    deploy(&mut world, OWN).expect("accepted");
-    settled(&mut world);
-    let stale = world.join_node();
-    agent(&mut world, stale).images.insert(OWN.into(), digest("7"));
-    let only_there = |spec: &mut ServiceSpec| {
-        (spec.template.force, spec.update.order) = (spec.template.force + 1, UpdateOrder::StartFirst);
-        spec.template.placement.constraints = Vec::from_iter(format!("node.id=={stale}").parse());
-    };
-    world.run_for(Duration::from_secs(60));
-    update(&mut world, only_there);
+    let (mut world, node, stale) = after_two_builds("7");
+    release_on(&mut world, stale, 1);
     assert_eq!(release(&world), (3, Some(ImagePin::LocalId(digest("8")))));
     // Nor is it the one that a deployment asks.
     update(&mut world, |spec| {
@@ -214,9 +202,49 @@ fn node_that_has_missed_a_build_does_not_bring_the_one_before_back() {
     assert_eq!(release(&world), before);
     // The tag may be moved back on purpose.
     agent(&mut world, node).images.insert(OWN.into(), digest("7"));
-    world.run_for(Duration::from_secs(60));
-    update(&mut world, only_there);
+    release_on(&mut world, stale, 1);
     assert_eq!(release(&world).1, Some(ImagePin::LocalId(digest("7"))));
+}
+
+#[test]
+fn node_with_a_build_that_no_release_had_is_believed() {
+    let (mut world, _, other) = after_two_builds("9");
+    release_on(&mut world, other, 0);
+    assert_eq!(release(&world).1, Some(ImagePin::LocalId(digest("8"))), "it has only moved");
+    release_on(&mut world, other, 1);
+    assert_eq!(release(&world).1, Some(ImagePin::LocalId(digest("9"))));
+}
+
+#[test]
+fn old_build_counts_if_the_newer_node_has_lost_the_tag() {
+    let (mut world, node, stale) = after_two_builds("7");
+    agent(&mut world, node).images.clear();
+    agent(&mut world, node).reaches_registries = false;
+    release_on(&mut world, stale, 1);
+    assert_eq!(release(&world).1, Some(ImagePin::LocalId(digest("7"))), "not the default registry's");
+}
+
+/// `web` has run builds 7 and 8 on the first node; the second one has this one under the tag.
+fn after_two_builds(digit: &str) -> (World, NodeId, NodeId) {
+    let (mut world, node) = site(DefaultRegistry::Host("reg.example".into()), "reg.example");
+    agent(&mut world, node).images.insert(OWN.into(), digest("7"));
+    create(&mut world, OWN);
+    agent(&mut world, node).images.insert(OWN.into(), digest("8"));
+    deploy(&mut world, OWN).expect("accepted");
+    settled(&mut world);
+    let other = world.join_node();
+    agent(&mut world, other).images.insert(OWN.into(), digest(digit));
+    (world, node, other)
+}
+
+/// A release on one node, which is the first to be asked for its image.
+fn release_on(world: &mut World, node: NodeId, force: u64) {
+    // What was said of the tag holds for a while.
+    world.run_for(Duration::from_secs(60));
+    update(world, |spec| {
+        (spec.template.force, spec.update.order) = (spec.template.force + force, UpdateOrder::StartFirst);
+        spec.template.placement.constraints = Vec::from_iter(format!("node.id=={node}").parse());
+    });
 }
 
 /// Changes the declaration of `web`.
