@@ -24,6 +24,7 @@ use model::{
     time::{ClusterTime, Instant},
     validate::Problem,
 };
+use store::Store;
 
 use crate::{Action, Manager, audit::Asked, pins::sound, query::Ask, signatures::Finding};
 
@@ -132,8 +133,8 @@ pub(crate) struct Open {
 pub(crate) struct Registries {
     pub(crate) open: BTreeMap<u64, Open>,
     said: BTreeMap<String, RegistrySaid>,
-    /// By host: the image for which it refuses the login, and since when.
-    denied: BTreeMap<String, (String, ClusterTime)>,
+    /// By host: since when it refuses the login for a repository that services have had images of.
+    denied: BTreeMap<String, ClusterTime>,
     /// What images mean, and until when that is taken for true. A registry's answer holds for all
     /// services (`None`), a node's for the one that it was asked about.
     pub(crate) fresh: BTreeMap<(String, Option<ServiceId>), (ImagePin, Instant)>,
@@ -182,6 +183,13 @@ impl Registries {
         self.doubted.retain(|_, (_, until)| *until > now);
         self.findings.retain(|_, (_, until)| *until > now);
     }
+}
+
+/// Whether a kept release has a digest of an image's repository.
+fn has_given(store: &Store, image: &str) -> bool {
+    let repository = pinned(store.default_registry().complete(image).as_deref().unwrap_or(image), "");
+    let mut pins = store.services().flat_map(|service| service.pins.values());
+    pins.any(|pin| matches!(pin, ImagePin::Digest(it) if it.starts_with(&repository)))
 }
 
 impl Manager {
@@ -314,8 +322,9 @@ impl Manager {
             Err(refusal) => Some(refusal.to_string()),
         };
         match (&answer, &image) {
-            (Err(RegistryRefusal::Denied(_)), Some(image)) => {
-                lead.registries.denied.entry(host.clone()).or_insert((String::new(), at)).0.clone_from(image);
+            // It answers so to a mistyped name too.
+            (Err(RegistryRefusal::Denied(_)), Some(image)) if has_given(&self.store, image) => {
+                lead.registries.denied.entry(host.clone()).or_insert(at);
             }
             (Ok(_), _) => drop(lead.registries.denied.remove(&host)),
             (Err(_), _) => {}
@@ -447,12 +456,10 @@ impl Manager {
         }
     }
 
-    /// Registries that refuse the login for an image that is in use. Not for another one: they
-    /// answer so to a mistyped name too.
+    /// Registries that have begun to refuse the login.
     pub(crate) fn registries_waiting(&self) -> impl Iterator<Item = Waiting> {
-        self.lead.iter().flat_map(|lead| &lead.registries.denied).filter_map(|(host, (image, since))| {
+        self.lead.iter().flat_map(|lead| &lead.registries.denied).filter_map(|(host, since)| {
             self.store.registries().iter().find(|it| it.spec.host == *host)?;
-            self.store.services().find(|it| it.spec.template.container.has_image(image))?;
             let why = "it refuses the login, so that releases and crons keep older images and nodes cannot \
                        pull: orchctl registry ls";
             Some(Waiting::new(format!("registry {host}"), why.into(), *since))

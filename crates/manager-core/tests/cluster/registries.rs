@@ -381,13 +381,20 @@ fn login_that_is_refused_for_an_image_in_use_waits_for_a_person() {
         Ok(Response::Status(status)) => status.waiting.iter().any(|it| it.what == "registry reg.example"),
         other => panic!("{other:?}"),
     };
-    let mut world = with_service(refuses);
+    let deploy = |world: &mut World, image: &str| {
+        let (service, note) = ("web".into(), Box::<ReleaseNote>::default());
+        drop(world.insist(admin(), Request::Deploy { service, image: image.into(), note }));
+    };
+    let mut world = with_service(knows_everything);
+    world.until("it has a digest", |world| !pins(world).is_empty());
+    world.registry = Some(refuses);
+    deploy(&mut world, "reg.example/ap:2");
+    assert!(!is_listed(&mut world), "its name is mistyped");
+    deploy(&mut world, "reg.example/app:2");
+    assert!(is_listed(&mut world));
+    deploy(&mut world, "reg.example/ap:3");
     assert!(is_listed(&mut world));
     world.registry = Some(knows_everything);
     declare(&mut world, true).expect("another password");
     assert!(!is_listed(&mut world));
-    let mut world = with_service(refuses);
-    world.admin(Request::RemoveService("web".into()));
-    world.until("it is gone", |world| world.store(ONE).services().next().is_none());
-    assert!(!is_listed(&mut world), "its name was mistyped");
 }
