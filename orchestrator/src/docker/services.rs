@@ -62,8 +62,8 @@ impl Listed {
 /// Completed updates that are no longer shown, by their service and end.
 ///
 /// Swarm forgets the last update with the next one, also if that changes nothing. The docker CLI
-/// would otherwise take the old completion for its own success, and not look at the tasks. An update
-/// without a change leaves nothing in the log, so only the manager that got it knows.
+/// would otherwise take the old completion for its own success, and not look at the tasks. An
+/// update without a change leaves nothing in the log, so only the manager that got it knows.
 #[derive(Clone, Default)]
 pub struct Outdated(Arc<Mutex<BTreeMap<ServiceId, ClusterTime>>>);
 
@@ -81,9 +81,9 @@ impl Outdated {
             active.clone().filter(|it| it.observed.state == TaskState::Restarting && ended_well(it));
         let is_short = |row: &ServiceRow| row.healthy as usize + resting.count() < row.wanted as usize;
         let crashes = active.clone().any(|task| task.failing_since.is_some() && !ended_well(task));
+        let mut all = self.0.lock().await;
+        all.retain(|id, _| *id != service.id && rows.iter().any(|row| row.service.id == *id));
         if crashes || rows.iter().find(|row| row.service.id == service.id).is_some_and(is_short) {
-            let mut all = self.0.lock().await;
-            all.retain(|id, _| rows.iter().any(|row| row.service.id == *id));
             all.insert(service.id, done.since);
         }
         Ok(())
@@ -258,7 +258,7 @@ pub async fn update(
             )?);
             if spec == *service.spec {
                 outdated.note(&caller, &service).await?;
-                // Swarm would go on with it, and each pipeline that is repeated would cost a replica.
+                // Swarm resumes it; each pipeline that is repeated would then cost a replica.
                 let is_paused = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
                 warnings.extend(is_paused.then(|| {
                     let name = &spec.name;

@@ -230,7 +230,7 @@ fn an_update_that_completed_earlier_does_not_tell_docker_that_a_service_is_well(
     ctl("node activate h1");
     site.cluster.wait_healthy("web", 1, PATIENCE).expect("it is back");
     assert_eq!(state(), Value::Null);
-    ctl("service update --env-add A=2 web");
+    repeat();
     assert_eq!(state(), "completed");
 }
 
