@@ -88,6 +88,7 @@ impl Collector {
             events,
             lost: None,
             told: None,
+            has_begun: false,
         })
     }
 
@@ -118,6 +119,8 @@ pub struct Shipper {
     lost: Option<Instant>,
     /// The problem that the agent knows of.
     told: Option<String>,
+    /// This process has offered lines.
+    has_begun: bool,
 }
 
 impl Shipper {
@@ -216,10 +219,12 @@ impl Shipper {
 
     /// Sends until the collector has them, or will never take them.
     async fn send(&mut self, batch: &Batch) {
+        // Later ones are old also while a backlog is taken well, but for a refusal now and then.
+        let since = batch.since.filter(|_| !std::mem::replace(&mut self.has_begun, true));
         let mut parts = Vec::new();
         parts.push(0..batch.records.len());
         while let Some(part) = parts.pop() {
-            let (lines, said) = match self.offer(batch.body(part.clone(), &self.host), batch.since).await {
+            let (lines, said) = match self.offer(batch.body(part.clone(), &self.host), since).await {
                 Verdict::TooLarge if part.len() > 1 => {
                     let middle = part.start.midpoint(part.end);
                     parts.extend([middle..part.end, part.start..middle]);
@@ -235,8 +240,8 @@ impl Shipper {
         self.tell(None).await;
     }
 
-    /// Sends one request until there is a verdict on it. `since`: when its lines began to wait, which
-    /// may be before the agent's restart.
+    /// Sends one request until there is a verdict on it. `since`: when its lines began to wait,
+    /// which may be before the agent's restart.
     async fn offer(&mut self, body: String, since: Option<OffsetDateTime>) -> Verdict {
         let waited =
             since.and_then(|at| Duration::try_from(OffsetDateTime::now_utc() - at).ok()).unwrap_or_default();
