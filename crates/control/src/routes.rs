@@ -165,7 +165,7 @@ pub fn out_of_rotation(store: &Store, task: &Task) -> Option<String> {
     if node.state == NodeState::Down {
         return Some(format!("node {} is down", node.facts.hostname));
     }
-    // After a reboot it is dead. But its engine may only hang, so it stays while no other one serves.
+    // After a reboot it is dead. But its engine may only hang, so it stays unless another serves.
     let serves = |other: &Task| {
         node_of(store, other).is_some_and(Node::has_current_reports)
             && out_of_rotation(store, other).is_none()

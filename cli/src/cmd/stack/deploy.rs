@@ -303,8 +303,8 @@ pub(super) async fn run(
     Ok(Code::DONE)
 }
 
-/// The unchanged services that still scale down, or keep crashing. Their list shows neither. Warns of
-/// the others if a replica runs another image than is meant.
+/// The unchanged services that still scale down, or keep crashing. Their list shows neither. Warns
+/// of the others if a replica runs another image than is meant.
 async fn restless(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
     for service in plan.services.iter().filter(|service| service.change == Change::Same) {
