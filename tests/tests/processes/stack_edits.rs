@@ -717,7 +717,9 @@ fn prune_ends_a_cron_before_the_service_that_its_runs_use() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let dump = ("dump", "x-orch: { schedule: '0 3 1 1 *' }, deploy: {}");
     ends(deploy(&cluster, &[("web", ""), ("db", ""), dump], &[]), 0, "");
+    cluster.ctl().ok(&["cron", "run-now", "--detach", "s-dump"]).expect("a run that waits for a node");
     let said = deploy(&cluster, &[("web", "")], &["--prune"]);
+    assert!(said.err.contains("goes on without s_db: orchctl job rm s-dump-"), "{said:?}");
     let [cron, db] = ["cron s-dump is not", "service s_db is not"].map(|line| said.err.find(line));
     assert!(said.code == 0 && cron.is_some() && cron < db, "{said:?}");
 }

@@ -9,7 +9,7 @@ use std::{
 use model::{
     command::Answer,
     container::{ContainerSpec, Mount, MountSource},
-    cron::CronSpec,
+    cron::{CronSpec, cron_of_run},
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
@@ -269,6 +269,7 @@ pub(super) async fn run(
         // First, or a run could begin while its database stops.
         let crons = Surplus { crons: std::mem::take(&mut plan.surplus.crons), ..Surplus::default() };
         prune_objects(&client, &crons).await?;
+        warn_of_runs(&client, &stack.name, &crons.crons, &plan.surplus.services).await?;
         remove_services(&client, &plan.surplus.services).await?;
         for name in std::mem::take(&mut plan.surplus.services) {
             output::note(format!("service {name} is not declared any more and was removed"));
@@ -689,6 +690,27 @@ async fn prune_objects(client: &Client, surplus: &Surplus) -> Result<(), Failure
                 output::warn(format!("{what} stays: {held}"))
             }
             Err(failure) => return Err(failure),
+        }
+    }
+    Ok(())
+}
+
+/// Warns of the runs of removed `crons`: they go on, and may use the services `leaving`.
+async fn warn_of_runs(
+    client: &Client,
+    stack: &str,
+    crons: &[String],
+    leaving: &[String],
+) -> Result<(), Failure> {
+    if crons.is_empty() || leaving.is_empty() {
+        return Ok(());
+    }
+    for row in if_there(services(client, stack).await)?.into_iter().flatten() {
+        let (name, job) = (&row.service.spec.name, row.service.job.as_ref());
+        if job.is_some_and(|job| job.cron.is_some() && !job.is_over())
+            && crons.iter().any(|it| it == cron_of_run(name))
+        {
+            output::warn(format!("job {name} goes on without {}: orchctl job rm {name}", leaving.join(", ")));
         }
     }
     Ok(())
