@@ -650,8 +650,7 @@ pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<Str
 
 /// Whether a volume has a declared home, and was removed there and everywhere else or never made.
 fn is_nowhere(store: &Store, volume: &str) -> bool {
-    store.cluster().is_some_and(|cluster| cluster.settings.volume_homes.contains_key(volume))
-        && store.nodes().all(|node| node.facts.lacks_volume(volume))
+    store.has_home(volume) && store.nodes().all(|node| node.facts.lacks_volume(volume))
 }
 
 fn unknown(volume: &str) -> String {

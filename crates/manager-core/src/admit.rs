@@ -546,11 +546,12 @@ impl Manager {
             self.is_not_taking_over(node)?;
             self.has_room_elsewhere(node, &spec)?;
         }
-        if relabels && change.if_room {
-            self.keeps_labels_of_templates(node, &Node { spec: spec.clone(), ..node.clone() })?;
-        }
         if change.if_room && (spec.labels != node.spec.labels || spec.class != node.spec.class) {
-            self.brings_none_together(&Node { spec: spec.clone(), ..node.clone() })?;
+            let changed = Node { spec: spec.clone(), ..node.clone() };
+            if relabels {
+                self.keeps_labels_of_templates(node, &changed)?;
+            }
+            self.brings_none_together(&changed)?;
         }
         Ok(Command::UpdateNode { id: node.id, expected: Some(node.generation), spec })
     }

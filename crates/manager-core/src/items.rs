@@ -333,6 +333,7 @@ impl Manager {
             let mounted: BTreeSet<_> = versions_in(&service.spec.template.container, kind).collect();
             let kept: BTreeSet<_> = service.containers().flat_map(|it| versions_in(it, kind)).collect();
             kept.difference(&mounted).for_each(|key| all.entry(*key).or_default().kept_for.push(own.clone()));
+            // Most services have no older version, and their tasks need no look.
             let tasks = self.store.tasks_of_service(service.id).take_while(|_| kept != mounted);
             let templates =
                 tasks.filter(|it| it.may_have_container()).filter_map(|it| service.template_of(it.template));

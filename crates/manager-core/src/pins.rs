@@ -350,7 +350,9 @@ impl Manager {
         };
         let Some((other, image)) = newer() else { return false };
         let connection = self.ask_for_pin(key, &image, other).then_some(other);
-        self.lead.iter_mut().for_each(|lead| drop(lead.pins.first_answers.insert(key, answer.clone())));
+        if let Some(lead) = &mut self.lead {
+            lead.pins.first_answers.insert(key, answer.clone());
+        }
         let until = self.now.mono + self.config.knobs.pin_patience;
         self.change_asked(|of, ask| {
             (*of == key).then(|| Ask::Waiting { connection, until, failures: ask.failures() })

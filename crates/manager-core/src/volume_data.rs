@@ -92,7 +92,7 @@ impl Manager {
         };
         let is_of_home = work.task == DataTask::Backup && !has_copies;
         let home = if is_of_home { self.node_with(volume, work).ok() } else { None };
-        let is_of_copy = if is_restore { !self.has_home(volume) } else { self.may_have_copies(volume) };
+        let is_of_copy = if is_restore { !self.store.has_home(volume) } else { self.may_have_copies(volume) };
         work.order.get_or_insert_default().copy = is_of_copy.then_some(on);
         if self.store.node(home.unwrap_or(on)).is_none() {
             return Err(conflict(format!(
@@ -191,16 +191,11 @@ impl Manager {
             self.volume(volume).is_some_and(|known| known.spec.written_on.is_none())
                 && self.store.nodes().filter(|node| node.facts.volumes.contains(volume)).count() > 1
         };
-        !self.has_home(volume)
+        !self.store.has_home(volume)
             && match self.store.last_written_on(volume).len() {
                 0 => was_spread(),
                 written => written > 1 && self.store.services_with(volume).any(is_spread),
             }
-    }
-
-    /// Whether a node was named as the one that has a volume: by an admin, a move or a removal.
-    pub(crate) fn has_home(&self, volume: &str) -> bool {
-        self.store.cluster().is_some_and(|cluster| cluster.settings.volume_homes.contains_key(volume))
     }
 
     /// Whether it [may have copies](Self::may_have_copies), unless one of them is the one in use:

@@ -191,7 +191,7 @@ impl Manager {
         let known = self.volume(volume).ok_or("the volume is not known any more")?;
         // Replicas that are gone may have had copies of their own. A home may have got its data
         // from any of them, unless it is one only because its node was removed.
-        let is_own = |copy| copy == from && (!self.has_home(volume) || self.store.node(from).is_none());
+        let is_own = |copy| copy == from && (!self.store.has_home(volume) || self.store.node(from).is_none());
         let own: Vec<Snapshot> = all.iter().filter(|it| it.copy.is_none_or(is_own)).cloned().collect();
         let used = failover::backup(known, declared.to, &own)?;
         // One of the time before there were copies may be far older than the data that is lost.

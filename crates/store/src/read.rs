@@ -209,6 +209,11 @@ impl Store {
         self.users().iter().find(|user| user.id == id)
     }
 
+    /// Whether a node was named as the one that has a volume: by an admin, a move or a removal.
+    pub fn has_home(&self, volume: &str) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.settings.volume_homes.contains_key(volume))
+    }
+
     /// The registry of images whose names tell none.
     pub fn default_registry(&self) -> DefaultRegistry {
         self.cluster().map(|cluster| cluster.settings.default_registry.clone()).unwrap_or_default()

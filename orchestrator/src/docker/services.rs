@@ -68,6 +68,11 @@ impl Listed {
 pub struct Outdated(Arc<Mutex<BTreeMap<ServiceId, ClusterTime>>>);
 
 impl Outdated {
+    async fn has(&self, service: &Service) -> bool {
+        let since = self.0.lock().await.get(&service.id).copied();
+        service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Done && Some(it.since) == since)
+    }
+
     /// An update has changed nothing. Of a service that is well the client need not look at the
     /// tasks: it would wait for ever for those of workstations that are off.
     async fn note(&self, caller: &Caller, service: &Service) -> Result<(), Refusal> {
@@ -140,13 +145,7 @@ pub async fn inspect(
     if view.service.previous.is_none() {
         shown["PreviousSpec"] = shown["Spec"].clone();
     }
-    let outdated = outdated.0.lock().await.get(&view.service.id).copied();
-    if view
-        .service
-        .rollout
-        .as_ref()
-        .is_some_and(|it| it.state == RolloutState::Done && Some(it.since) == outdated)
-    {
+    if outdated.has(&view.service).await {
         shown.as_object_mut().map(|fields| fields.remove("UpdateStatus"));
     }
     Ok(Json(shown))
