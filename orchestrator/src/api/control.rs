@@ -6,6 +6,7 @@ mod logs;
 mod merge;
 mod old_client;
 mod stale;
+mod wire;
 
 use std::{
     pin::Pin,
@@ -22,7 +23,7 @@ use model::{
 };
 use pki::{CaCertificate, CertificateError, DeployToken, KeyAndCsr, LeafCertificate, PrivateKey};
 use proto::{
-    codec::{self, Message as _},
+    codec::Message as _,
     v1::{CallReply, CallRequest, ExecPiece, ExecReply, LogsReply, call_reply::Outcome, control_server},
 };
 use rpc::{
@@ -34,8 +35,11 @@ use tokio::{
     time::Instant,
 };
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
+use self::wire::{
+    error_of, malformed, of_reply, refused, refused_status, status_of, to_reply, unreachable_leader, weight,
+};
 use super::{
     Context, bearer,
     bounds::{Caller, SMALL_CALL},
@@ -714,72 +718,6 @@ impl Drop for CancelOnDrop {
         {
             runtime.spawn(async move { inputs.send(cancel).await.is_ok() });
         }
-    }
-}
-
-fn unreachable_leader(member: MemberId, address: &str, status: &Status) -> ApiError {
-    let why = rpc::tls::TlsError::in_chain(status).map_or(status.message().to_owned(), |e| e.to_string());
-    ApiError::new(
-        ErrorCode::Unavailable,
-        format!("the leader, manager {member} at {address}, does not answer: {why}"),
-    )
-}
-
-fn malformed(error: codec::CodecError) -> Status {
-    Status::invalid_argument(error.to_string())
-}
-
-/// Why a stream that was open ends.
-fn refused_status(error: ApiError) -> Status {
-    match error.code {
-        ErrorCode::Denied => Status::permission_denied(error.message),
-        ErrorCode::Unauthenticated => Status::unauthenticated(error.message),
-        _ => Status::unavailable(error.message),
-    }
-}
-
-fn refused(error: ApiError) -> Status {
-    Status::resource_exhausted(error.message)
-}
-
-fn status_of(error: ApiError) -> Status {
-    Status::unavailable(error.message)
-}
-
-fn error_of(status: Status) -> ApiError {
-    let code = match status.code() {
-        Code::Unauthenticated => ErrorCode::Unauthenticated,
-        Code::PermissionDenied => ErrorCode::Denied,
-        Code::InvalidArgument => ErrorCode::Invalid,
-        Code::ResourceExhausted => ErrorCode::Exhausted,
-        Code::Internal => ErrorCode::Internal,
-        _ => ErrorCode::Unavailable,
-    };
-    ApiError::new(code, status.message())
-}
-
-fn to_reply(result: Result<Reply, ApiError>) -> CallReply {
-    let outcome = match result {
-        Ok(reply) => Outcome::Reply(reply.to_bytes()),
-        Err(error) => Outcome::Error(error.to_bytes()),
-    };
-    CallReply { outcome: Some(outcome) }
-}
-
-/// In bytes.
-fn weight(reply: &CallReply) -> usize {
-    match &reply.outcome {
-        Some(Outcome::Reply(bytes) | Outcome::Error(bytes)) => bytes.len(),
-        None => 0,
-    }
-}
-
-fn of_reply(reply: CallReply) -> Result<Reply, ApiError> {
-    let internal = |error: codec::CodecError| ApiError::new(ErrorCode::Internal, error.to_string());
-    match reply.outcome {
-        Some(Outcome::Reply(bytes)) => Reply::from_bytes(&bytes).map_err(internal),
-        Some(Outcome::Error(bytes)) => Err(ApiError::from_bytes(&bytes).map_err(internal)?),
-        None => Err(ApiError::new(ErrorCode::Internal, "an empty answer")),
     }
 }
 
