@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// What the standard library's allocator calls.
 const ALLOCATES: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
+const FREES: &str = "free";
 const SYNCS: [&str; 2] = ["fdatasync", "fsync"];
 /// The allocator takes its memory from the kernel once, before the piece. Otherwise it depends on
 /// all that was allocated before, the path of the program included, whether it does so inside.
@@ -18,7 +19,8 @@ const ONE_HEAP: &str =
 /// What a piece of work costs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cost {
-    /// Of the processor, the kernel's left out.
+    /// Of the processor, without the kernel's and the allocator's. The allocator's depend on what
+    /// was freed before: the length of the program's path alone moves a commit by 5 %.
     pub instructions: u64,
     /// Calls of the allocator that may give memory.
     pub allocations: u64,
@@ -43,8 +45,8 @@ impl Profile {
         command
             .env("GLIBC_TUNABLES", ONE_HEAP)
             .args(["--quiet", "--vgdb=no", "--tool=callgrind", "--collect-systime=yes"])
-            // The reader below needs whole names, and costs by instruction.
-            .args(["--compress-strings=no", "--dump-instr=yes"])
+            // The reader below needs whole names and addresses, and costs by instruction.
+            .args(["--compress-strings=no", "--compress-pos=no", "--dump-instr=yes"])
             .arg(format!("--toggle-collect={}", self.function))
             .arg(format!("--callgrind-out-file={}", self.path.display()))
             .arg(program);
@@ -76,27 +78,34 @@ fn read(profile: &str, function: &str) -> Option<Cost> {
     // Zeros at the end of a line are left out.
     let cost_in = |line: &str, column| line.split(' ').nth(column).map_or(Some(0), |text| text.parse().ok());
     // A function is sometimes written in two parts, of which only one begins where it does.
-    let (mut cost, mut syncs) = (Cost::default(), BTreeMap::new());
+    let (mut cost, mut entries) = (Cost::default(), BTreeMap::new());
+    let (mut in_libc, mut of_allocator) = (false, 0);
     while let Some(line) = lines.next() {
-        if let Some(name) = line.strip_prefix("fn=") {
-            let is_counted = |names: &[&str]| names.contains(&name);
-            if is_counted(&ALLOCATES) {
-                cost.allocations += cost_in(lines.next()?, instructions)?;
-            } else if is_counted(&SYNCS) {
+        if let Some(object) = line.strip_prefix("ob=") {
+            in_libc = object.contains("/libc.so");
+        } else if let Some(name) = line.strip_prefix("fn=") {
+            if ALLOCATES.contains(&name) || SYNCS.contains(&name) {
                 let first = lines.next()?;
                 let address = first.split(' ').next()?.strip_prefix("0x");
                 let address = address.and_then(|hex| u64::from_str_radix(hex, 16).ok()).unwrap_or(u64::MAX);
                 let part = (address, cost_in(first, instructions)?);
-                syncs.entry(name).and_modify(|known| *known = part.min(*known)).or_insert(part);
+                entries.entry(name).and_modify(|known| *known = part.min(*known)).or_insert(part);
             }
-        } else if line.strip_prefix("cfn=") == Some(function) {
+        } else if let Some(called) = line.strip_prefix("cfn=") {
             let _calls = lines.next()?;
             let whole = lines.next()?;
-            cost.instructions += cost_in(whole, instructions)?;
-            cost.system_calls += cost_in(whole, system_calls)?;
+            if called == function {
+                cost.instructions += cost_in(whole, instructions)?;
+                cost.system_calls += cost_in(whole, system_calls)?;
+            } else if !in_libc && (called == FREES || ALLOCATES.contains(&called)) {
+                // Inside libc one of them calls another, which is part of the first one's cost.
+                of_allocator += cost_in(whole, instructions)?;
+            }
         }
     }
-    Some(Cost { syncs: syncs.values().map(|(_, calls)| calls).sum(), ..cost })
+    cost.instructions = cost.instructions.saturating_sub(of_allocator);
+    let calls = |names: &[&str]| names.iter().filter_map(|name| Some(entries.get(name)?.1)).sum();
+    Some(Cost { allocations: calls(&ALLOCATES), syncs: calls(&SYNCS), ..cost })
 }
 
 #[cfg(test)]
@@ -112,7 +121,17 @@ event: sysTime : sysTime (elapsed ms)
 events: Ir sysCount sysTime
 summary: 4195 77 301
 
+ob=/usr/lib/libc.so.6
 fl=./malloc/./malloc/malloc.c
+fn=realloc
+0x99000 3400
+cfn=malloc
+calls=1 0x98930 3281
+0x99010 3410 50
+
+fn=malloc
+0x98a8d 3190 24
+
 fn=malloc
 0x98930 3281 3
 +2 3281 3
@@ -132,6 +151,16 @@ fn=fdatasync
 fn=fdatasync
 0xfece0 28 3
 
+ob=/program
+fn=counted
+0x11c5 0 10
+cfn=malloc
+calls=3 0x98930 3281
+0x11d0 0 170
+cfn=free
+calls=3 0x98ef0 3350
+0x11e0 0 25
+
 fn=main
 cfn=write
 calls=10 0xf8340 26
@@ -150,8 +179,8 @@ totals: 4195 19 19
 ";
 
     #[test]
-    fn only_what_happens_inside_the_function_counts() {
-        let cost = Cost { instructions: 4195, allocations: 3, system_calls: 9, syncs: 3 };
+    fn only_what_happens_inside_the_function_and_outside_the_allocator_counts() {
+        let cost = Cost { instructions: 4000, allocations: 3, system_calls: 9, syncs: 3 };
         assert_eq!(read(PROFILE, "counted"), Some(cost));
     }
 

@@ -55,7 +55,10 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let findings = record::compare(&record, &counted);
-    findings.iter().for_each(|finding| println!("{finding}"));
+    for finding in &findings {
+        // The suite repeats such lines at its end, which is all that many CI systems keep.
+        println!("{} {finding}", if finding.fails() { "error:" } else { "NOTE" });
+    }
     let failed = findings.iter().any(record::Finding::fails);
     if failed {
         println!("Where it goes: callgrind_annotate {}", directory()?.join("PIECE/profile").display());
