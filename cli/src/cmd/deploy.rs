@@ -24,7 +24,7 @@ use model::{
 
 use super::{
     Session, freeze, logs,
-    service::{keeps_migrations, warn_of_ports},
+    service::{keeps_migrations, warn_of_way_back},
 };
 use crate::{
     args::{Deploy, DeployCommand, DeployRelease, KeepMigration, Steer, WaitFlags},
@@ -374,7 +374,7 @@ async fn steer(
     let (_, index) = client.change(request).await?;
     let (now, _) = wait::view(&client, service.id.to_string()).await?;
     if step == RolloutStep::Abort {
-        warn_of_ports(&service, None, &now.service);
+        warn_of_way_back(&service, None, &now.service);
     }
     match step {
         RolloutStep::Pause | RolloutStep::Settle => {

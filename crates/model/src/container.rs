@@ -129,6 +129,14 @@ impl ContainerSpec {
         check || !self.probes.is_empty()
     }
 
+    /// The secrets of which it has an older value than `other`, each with that version.
+    pub fn older_secrets(&self, other: &Self) -> BTreeMap<&str, u64> {
+        let is_older = |own: &&FileMount| {
+            other.secrets.iter().any(|theirs| theirs.name == own.name && theirs.version > own.version)
+        };
+        self.secrets.iter().filter(is_older).filter_map(|it| Some((it.name.as_str(), it.version?))).collect()
+    }
+
     /// The named volumes that hold its data, without its caches.
     pub fn volumes(&self) -> impl Iterator<Item = &str> {
         self.mounts.iter().filter(|mount| !mount.cache).filter_map(|mount| match &mount.source {

@@ -214,7 +214,8 @@ fn what_is_mounted_is_pinned_and_kept_and_what_is_wrong_is_refused() {
     assert!(history.contains("secret db 1 -> 2"), "{history}");
     let spec = ctl.ok(&["service", "inspect", "--spec", "web"]).expect("a file");
     assert!(spec.contains("mode = \"0400\"") && !spec.contains("version"), "{spec}");
-    ctl.ok(&["service", "rollback", "--detach", "web"]).expect("back");
+    let back = ctl.say(&["service", "rollback", "--detach", "web"]);
+    assert!(back.code == 0 && back.err.contains("web is back at version 1 of secret db"), "{back:?}");
     let inspected = ctl.ok(&["service", "inspect", "web"]).expect("shown");
     assert!(inspected.contains("db version 1 at /etc/db"), "{inspected}");
     secret(&cluster, &["update", "--detach", "db", "-"], "another");

@@ -7,7 +7,7 @@ use model::{
     service::{ReleaseNote, TemplateVersion},
 };
 
-pub use change::{keeps_migrations, remove, send, warn_of_ports};
+pub use change::{keeps_migrations, remove, send, warn_of_way_back};
 
 use super::{Session, inspect, logs, ps, scale};
 use crate::{

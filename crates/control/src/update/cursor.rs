@@ -1,6 +1,6 @@
 //! What becomes of the stored cursor: it pauses, returns, waits for its promotion, ends, or waits between two batches.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use model::{
     node::{Availability, Node},
@@ -244,13 +244,9 @@ fn give_back(
 
 /// The new values of secrets that the way back undoes, which may have come beside what has failed.
 fn older_secrets(service: &Service) -> String {
-    let before = service.previous.iter().flat_map(|previous| &previous.template.container.secrets);
-    let older = before.filter_map(|old| {
-        let mut now = service.spec.template.container.secrets.iter();
-        now.find(|new| new.name == old.name && new.version > old.version)?;
-        Some(format!("; secret {} is back at version {}", old.name, old.version?))
-    });
-    older.collect::<BTreeSet<_>>().into_iter().collect()
+    let now = &service.spec.template.container;
+    let older = service.previous.iter().flat_map(|before| before.template.container.older_secrets(now));
+    older.map(|(name, version)| format!("; secret {name} is back at version {version}")).collect()
 }
 
 /// Its time is over: it ends even where a failed slot would not end it.
