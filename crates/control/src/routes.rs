@@ -132,12 +132,18 @@ fn former_targets(service: &Service, task: &Task) -> Vec<u16> {
     }
 }
 
+/// Also those in networks that it leaves: its stack must not find another's `db` there meanwhile.
 fn aliases_of(store: &Store, service: &Service) -> Vec<(NetworkId, String)> {
     let in_network = |(name, aliases): (&String, &Vec<String>)| {
         let network = store.network_by_name(name)?.id;
         Some(aliases.iter().map(|alias| (network, alias.clone())).collect::<Vec<_>>())
     };
-    service.spec.aliases.iter().filter_map(in_network).flatten().collect()
+    // While it goes back the others of its stack may do so too.
+    let runs = |template| {
+        service.is_rolling()
+            || store.tasks_of_service(service.id).any(|it| it.is_active() && it.template == template)
+    };
+    service.spec.aliases.iter().chain(service.former_aliases(runs)).filter_map(in_network).flatten().collect()
 }
 
 /// The port with the version of its certificate beside it, so that the nodes hear of a new one.

@@ -172,10 +172,7 @@ impl Manager {
     fn outdated_since(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
         let is_unfinished = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
         let spec = match to {
-            Some(to) => {
-                let ports = service.ports_of(to).into_owned();
-                ServiceSpec { ports, mode: service.spec.mode, ..(*service.release(to)?.spec).clone() }
-            }
+            Some(to) => service.spec_back_to(to)?,
             None => ServiceSpec::clone(service.previous.as_ref().filter(|_| !is_unfinished)?),
         };
         let (store, stack) = (&self.store, spec.labels.get(NAMESPACE));

@@ -423,6 +423,7 @@ fn is_seen(route: &ServiceRoute, node: NodeId, ingress: bool, networks: &[Networ
     (ingress && !route.ports.is_empty())
         || route.endpoints.iter().any(|endpoint| endpoint.node == node)
         || route.addresses.iter().any(|address| shares(address.network))
+        || route.aliases.iter().any(|(network, _)| shares(*network))
 }
 
 /// Splits a change into parts of at most `limit` bytes each; all that is no service goes with the last one.

@@ -68,7 +68,10 @@ pub fn resolve(
     let stack = table.stack_of(asker);
     let own = networks.clone().filter_map(|network| network.by_stack.get(stack?));
     let all = networks.clone().map(|network| &network.names);
-    let found = look_up(own, &name, random).or_else(|| look_up(all, &name, random));
+    // Its own `db` is in other networks by now, and it has yet to follow.
+    let has_left = |names: &Names| names.left.contains(name.strip_prefix("tasks.").unwrap_or(&name));
+    let found = look_up(own.clone(), &name, random)
+        .or_else(|| look_up(all, &name, random).filter(|_| !own.clone().any(has_left)));
     match found {
         Some((addresses, ttl)) if kind == Kind::A && !addresses.is_empty() => {
             Reply::Addresses { addresses, ttl }

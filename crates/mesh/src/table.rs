@@ -175,6 +175,8 @@ pub struct Names {
     pub hosts: BTreeMap<String, (ServiceId, Vec<Ipv4Addr>)>,
     /// The stack of each host name without addresses. Only its services may stand in.
     pub absent: BTreeMap<String, String>,
+    /// The aliases of a stack's services that have left the network.
+    pub left: BTreeSet<String>,
 }
 
 /// What a service's name means in a network.
@@ -581,8 +583,15 @@ impl Network {
 
     fn add(&mut self, route: &ServiceRoute) {
         let network = self.route.network;
-        if self.names.add(network, route) && !route.stack.is_empty() {
+        let is_in = self.names.add(network, route);
+        if route.stack.is_empty() {
+            return;
+        }
+        if is_in {
             self.by_stack.entry(route.stack.clone()).or_default().add(network, route);
+        }
+        for (_, alias) in route.aliases.iter().filter(|(own, _)| !is_in && *own == network) {
+            self.by_stack.entry(route.stack.clone()).or_default().left.insert(alias.to_ascii_lowercase());
         }
     }
 }

@@ -61,7 +61,8 @@ pub struct ServiceRoute {
     pub service: ServiceId,
     /// Its name.
     pub name: String,
-    /// Its other names, each in one network.
+    /// Its other names, each in one network. Where it has no address any more, they keep its stack
+    /// from finding another service by them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<(NetworkId, String)>,
     /// Its stack, whose containers find it by a name that other services have too; empty for none.

@@ -172,6 +172,19 @@ impl ServiceSpec {
         std::iter::once(&self.name).chain(self.aliases.get(network).into_iter().flatten())
     }
 
+    /// Does to the aliases of a way back what was done between `before` and `after`, without a
+    /// release: one that was given up may be another service's by now.
+    pub fn follow_aliases(&mut self, before: &Self, after: &Self) {
+        for network in &self.template.container.networks {
+            let has = |spec: &Self, name: &String| spec.names_in(network).any(|own| own == name);
+            let mut names = self.aliases.remove(network).unwrap_or_default();
+            names.retain(|name| has(after, name) || !has(before, name));
+            let gained = after.names_in(network).filter(|name| !has(before, name) && !names.contains(name));
+            names.extend(gained.cloned().collect::<Vec<_>>());
+            self.aliases.extend((!names.is_empty()).then(|| (network.clone(), names)));
+        }
+    }
+
     /// The same with another version of a secret or config, wherever it mounts that.
     pub fn with_version(&self, kind: crate::item::ItemKind, name: &str, number: u64) -> Self {
         let mut spec = self.clone();
@@ -363,6 +376,25 @@ impl Service {
             ports.to_mut().iter_mut().for_each(|port| port.target = release.target_before(port));
         }
         ports
+    }
+
+    /// The declaration that a way back to a kept release brings. The count and the ports stay as
+    /// they are now.
+    pub fn spec_back_to(&self, number: TemplateVersion) -> Option<ServiceSpec> {
+        let mut spec = (*self.release(number)?.spec).clone();
+        (spec.mode, spec.ports) = (self.spec.mode, self.ports_of(number).into_owned());
+        Some(spec)
+    }
+
+    /// Its aliases in each network that it does not declare any more, and that the way back or a
+    /// release that `runs` is in.
+    pub fn former_aliases(&self, runs: impl Fn(TemplateVersion) -> bool) -> BTreeMap<&String, &Vec<String>> {
+        let is_kept =
+            |number: &TemplateVersion| *number != self.template && self.templates.contains_key(number);
+        let kept = self.releases.iter().filter(|release| is_kept(&release.number) && runs(release.number));
+        let specs = kept.map(|release| &release.spec).chain(&self.previous);
+        let declared = &self.spec.template.container.networks;
+        specs.flat_map(|spec| &spec.aliases).filter(|(network, _)| !declared.contains(network)).collect()
     }
 
     /// A kept release.

@@ -378,8 +378,7 @@ impl Store {
     pub fn way_back(&self, id: ServiceId, to: Option<TemplateVersion>) -> Option<Cow<'_, ServiceSpec>> {
         let service = self.services.get(&id)?;
         let Some(number) = to else { return service.previous.as_deref().map(Cow::Borrowed) };
-        let (mode, ports) = (service.spec.mode, service.ports_of(number).into_owned());
-        Some(Cow::Owned(ServiceSpec { mode, ports, ..(*service.release(number)?.spec).clone() }))
+        service.spec_back_to(number).map(Cow::Owned)
     }
 
     /// Services and crons that would be refused if they came today under these policies, each as `kind name`; with `asks_owners` as if

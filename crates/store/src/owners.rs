@@ -12,6 +12,7 @@ use model::{
     route::{HttpPort, IngressPort},
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind, Share, ShareSpec},
+    task::Task,
     volume::{Volume, VolumeSpec, origin_of},
 };
 
@@ -148,15 +149,28 @@ impl Store {
 
     /// The services that are found by a name in a network, which ignores case as DNS does.
     pub fn found_as<'a>(&'a self, network: &'a str, name: &'a str) -> impl Iterator<Item = &'a ServiceSpec> {
-        let is_called =
-            move |spec: &&ServiceSpec| spec.names_in(network).any(|own| own.eq_ignore_ascii_case(name));
-        self.services_in(network).filter(is_called)
+        let is_it = move |own: &String| own.eq_ignore_ascii_case(name);
+        let is_called = move |service: &&Service| {
+            let had_it = |(of, names): (&String, &Vec<String>)| of == network && names.iter().any(is_it);
+            let is_there = |task: &Task| {
+                let networks = service.template_of(task.template).map(|it| &it.container.networks);
+                task.is_active() && networks.is_some_and(|all| all.iter().any(|own| own == network))
+            };
+            service.spec.names_in(network).any(is_it)
+                || (service.former_aliases(|_| true).into_iter().any(had_it)
+                    && self.tasks_of_service(service.id).any(is_there))
+        };
+        self.attached_to(network).filter(is_called).map(|service| &*service.spec)
     }
 
     /// The services that have an address in a network.
     pub fn services_in(&self, network: &str) -> impl Iterator<Item = &ServiceSpec> + use<'_> {
+        self.attached_to(network).map(|service| &*service.spec)
+    }
+
+    fn attached_to(&self, network: &str) -> impl Iterator<Item = &Service> + use<'_> {
         let ids = self.network_by_name(network).into_iter().flat_map(|network| network.addresses.keys());
-        ids.filter_map(|id| self.service(*id)).map(|service| &*service.spec)
+        ids.filter_map(|id| self.service(*id))
     }
 
     /// The services that would lose requests to a published port.

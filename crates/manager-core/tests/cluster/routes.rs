@@ -15,7 +15,7 @@ use model::{
 
 use crate::{
     agent::Agent,
-    world::{World, spec},
+    world::{ONE, World, spec},
 };
 
 fn create(world: &mut World, name: &str, replicas: u32, change: impl FnOnce(&mut ServiceSpec)) {
@@ -71,7 +71,7 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
     let mut world = World::new(36);
     let node = world.join_node();
     let update = |world: &mut World, target: u16, image: Option<&str>| {
-        let service = world.store(crate::world::ONE).service_by_name("web").expect("declared");
+        let service = world.store(ONE).service_by_name("web").expect("declared");
         let (expected, mut spec) = (service.generation, (*service.spec).clone());
         spec.ports[0].target = target;
         spec.labels.insert("generation".into(), expected.to_string());
@@ -82,7 +82,7 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
         world.until(&format!("targets {wanted:?}"), |world| {
             let Some(route) = world.agents[&node].routes.values().next() else { return false };
             for endpoint in &route.endpoints {
-                let task = world.store(crate::world::ONE).task(endpoint.task);
+                let task = world.store(ONE).task(endpoint.task);
                 let target = endpoint.targets.first().unwrap_or(&route.ports[0].target);
                 assert!(task.is_none_or(|task| task.template.0 != 2 || *target == 9090), "it is cut off");
             }
@@ -102,7 +102,7 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
     lead_to(&mut world, [8080, 9090]);
     // A label, then another port.
     update(&mut world, 9090, None);
-    let service = world.store(crate::world::ONE).service_by_name("web").expect("declared");
+    let service = world.store(ONE).service_by_name("web").expect("declared");
     let (expected, mut spec) = (service.generation, (*service.spec).clone());
     spec.ports.push(IngressPort { published: 8081, target: 9100, http: None, proxy_protocol: false });
     world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
@@ -119,7 +119,7 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
         let (service, release) = ("web".into(), Some(TemplateVersion(release)));
         world.admin(Request::ReturnTo { service, release, note: Box::default() });
         world.until("it is back", |world| {
-            world.store(crate::world::ONE).service_by_name("web").is_some_and(Service::is_rolled_out)
+            world.store(ONE).service_by_name("web").is_some_and(Service::is_rolled_out)
         });
         lead_to(&mut world, [target; 2]);
     }
@@ -165,7 +165,7 @@ fn a_node_hears_which_network_a_name_means_before_it_hears_of_a_task_in_it() {
     let second = world.join_node();
     world.admin(Request::ScaleServices(vec![("web".into(), 2)]));
     world.until("it runs there too", |world| world.agents[&second].running() == 1);
-    let shop = world.store(crate::world::ONE).network_by_name("shop").expect("declared").id;
+    let shop = world.store(ONE).network_by_name("shop").expect("declared").id;
     assert_eq!(world.agents[&second].started_with, [shop]);
 }
 
@@ -242,4 +242,92 @@ fn every_node_is_told_which_others_were_removed_also_by_the_next_leader() {
     world.crash(leader);
     world.admin(Request::RemoveNode { node: nodes[1].to_string(), force: true });
     world.until("both are struck", |world| told(world, &[nodes[2], nodes[1]]));
+}
+
+/// One node, and the networks `shared` and `back`.
+fn with_two_networks(seed: u64) -> (World, NodeId) {
+    let mut world = World::new(seed);
+    let node = world.join_node();
+    for name in ["shared", "back"] {
+        world.admin(Request::CreateNetwork(NetworkSpec { name: name.into(), ..NetworkSpec::default() }));
+    }
+    (world, node)
+}
+
+fn update_db(world: &mut World, change: impl FnOnce(&mut ServiceSpec)) {
+    let service = world.store(ONE).service_by_name("db").expect("declared");
+    let (expected, mut spec) = (service.generation, (*service.spec).clone());
+    change(&mut spec);
+    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+}
+
+fn put_in(spec: &mut ServiceSpec, network: &str, aliases: &[&str]) {
+    spec.template.container.networks = vec![network.into()];
+    spec.aliases = [(network.into(), aliases.iter().map(ToString::to_string).collect())].into();
+}
+
+fn is_db_rolled_out(world: &World) -> bool {
+    world.store(ONE).service_by_name("db").is_some_and(Service::is_rolled_out)
+}
+
+#[test]
+fn a_service_that_leaves_a_network_keeps_its_alias_there_from_others() {
+    let (mut world, node) = with_two_networks(38);
+    let shared = world.store(ONE).network_by_name("shared").expect("declared").id;
+    create(&mut world, "web", 1, |spec| put_in(spec, "shared", &[]));
+    create(&mut world, "db", 2, |spec| {
+        put_in(spec, "shared", &["sql"]);
+        spec.labels.insert(model::stack::NAMESPACE.into(), "dev".into());
+        spec.update.canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() });
+    });
+    world.until("they run", |world| world.agents[&node].running() == 3);
+    let has_alias = |world: &World| {
+        world.agents[&node].routes.values().any(|route| route.aliases.contains(&(shared, "sql".into())))
+    };
+    let is_taken = |world: &World| world.store(ONE).found_as("shared", "sql").next().is_some();
+
+    update_db(&mut world, |spec| put_in(spec, "back", &["sql"]));
+    world.run_for(Duration::from_secs(60));
+    assert!(has_alias(&world) && is_taken(&world), "one replica is still there");
+    world.admin(Request::SteerRollout { service: "db".into(), release: None, step: RolloutStep::Promote });
+    world.until("it has left", is_db_rolled_out);
+    world.run_for(Duration::from_secs(5));
+    assert!(has_alias(&world) && !is_taken(&world), "web must not find another stack's by it");
+    world.admin(Request::SteerRollout { service: "db".into(), release: None, step: RolloutStep::Settle });
+    world.until("there is no way back", |world| !has_alias(world));
+}
+
+#[test]
+fn no_rollback_undoes_what_was_done_to_aliases_without_a_release() {
+    for release in [None, Some(TemplateVersion(1))] {
+        let mut world = World::new(39);
+        world.admin(Request::CreateNetwork(NetworkSpec { name: "back".into(), ..NetworkSpec::default() }));
+        create(&mut world, "db", 0, |spec| put_in(spec, "back", &["sql", "first"]));
+        update_db(&mut world, |spec| put_in(spec, "back", &["sql", "main"]));
+        update_db(&mut world, |spec| {
+            spec.template.container.image = "db:2".into();
+            put_in(spec, "back", &["pg", "main"]);
+        });
+        world.until("it is done", is_db_rolled_out);
+        update_db(&mut world, |spec| put_in(spec, "back", &["pg", "spare"]));
+        world.admin(Request::ReturnTo { service: "db".into(), release, note: Box::default() });
+        let service = world.store(ONE).service_by_name("db").expect("declared");
+        assert_eq!(service.spec.aliases["back"], ["sql", "spare"], "{release:?}");
+    }
+}
+
+#[test]
+fn a_release_that_has_gone_back_leaves_no_alias_in_its_network() {
+    let (mut world, node) = with_two_networks(40);
+    create(&mut world, "db", 2, |spec| {
+        put_in(spec, "back", &["sql"]);
+        spec.update.canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() });
+    });
+    world.until("they run", |world| world.agents[&node].running() == 2);
+    update_db(&mut world, |spec| put_in(spec, "shared", &["sql"]));
+    world.run_for(Duration::from_secs(60));
+    world.admin(Request::SteerRollout { service: "db".into(), release: None, step: RolloutStep::Abort });
+    world.until("it is back", is_db_rolled_out);
+    world.run_for(Duration::from_secs(5));
+    assert!(world.agents[&node].routes.values().all(|route| route.aliases.len() == 1));
 }

@@ -278,3 +278,17 @@ fn the_host_name_of_an_absent_replica_means_nothing_of_another_stack() {
     let (table, _) = Table::compile(&config, &seal);
     assert_eq!(resolve(&table, &table.networks[0], asker, "mq", Kind::A, 0), Reply::Nothing);
 }
+
+#[test]
+fn an_alias_in_a_network_that_its_service_has_left_means_nothing_of_another_stack() {
+    let aliases = vec![(NETWORK, "db".into())];
+    let other = ServiceRoute { aliases: aliases.clone(), ..service(2, Vec::new()) };
+    let left = ServiceRoute { aliases, stack: "dev".into(), ..ServiceRoute::default() };
+    let (asker, mut config) = (Ipv4Addr::new(10, 20, 1, 8), config(vec![left, other]));
+    for (stack, name, is_found) in [("dev", "db", false), ("dev", "tasks.db", false), ("other", "db", true)] {
+        config.stacks = vec![(asker, stack.into())];
+        let (table, _) = Table::compile(&config, &seal);
+        let reply = resolve(&table, &table.networks[0], asker, name, Kind::A, 0);
+        assert_eq!(reply != Reply::Unknown, is_found, "{name} in {stack}: {reply:?}");
+    }
+}

@@ -16,7 +16,7 @@ use model::{
     task::{Fault, Task},
 };
 
-use super::service::{note_former_ports, with_mode, with_ports};
+use super::service::{note_former_ports, with_ports};
 use crate::{requests::Outcome, resolve::missing, write::Writer};
 
 /// Bytes kept of what routers saw.
@@ -87,7 +87,7 @@ impl Writer<'_> {
 
     fn way_to(&self, old: &Service, number: TemplateVersion) -> Result<Return, Rejection> {
         let name = &old.spec.name;
-        let Some(release) = old.release(number) else {
+        let Some((release, spec)) = old.release(number).zip(old.spec_back_to(number)) else {
             let kept: Vec<String> = old.releases.iter().map(|release| release.number.0.to_string()).collect();
             return Err(Rejection::Conflict(format!(
                 "service \"{name}\" has no release {} any more; kept are {}",
@@ -109,9 +109,8 @@ impl Writer<'_> {
                 number.0
             )));
         }
-        let spec = with_ports(&with_mode(&release.spec, old.spec.mode), &old.ports_of(number));
         let left = ReleaseResult::RolledBack;
-        Ok(Return { spec, of: Some(number), pin: pin.cloned(), previous: None, left })
+        Ok(Return { spec: Arc::new(spec), of: Some(number), pin: pin.cloned(), previous: None, left })
     }
 
     fn return_to(&mut self, old: &Service, mut way: Return, note: &ReleaseNote, message: &str) {

@@ -122,6 +122,12 @@ impl Writer<'_> {
                 }
                 service.previous = service.previous.map(|previous| with_ports(&previous, &ports));
             }
+            if spec.aliases != old.spec.aliases {
+                let kept = service.releases.iter_mut().map(|release| &mut Arc::make_mut(release).spec);
+                for way_back in kept.chain(&mut service.previous) {
+                    Arc::make_mut(way_back).follow_aliases(&old.spec, spec);
+                }
+            }
             self.finish(service, ServiceChange::Updated.message("without a change of its template"));
         } else {
             service.previous = left_behind(&old, note);
@@ -307,7 +313,7 @@ fn fill_vacant(service: &mut Service, before: Mode) {
     service.vacant.retain(|number| *number < highest);
 }
 
-pub(super) fn with_mode(spec: &Arc<ServiceSpec>, mode: Mode) -> Arc<ServiceSpec> {
+fn with_mode(spec: &Arc<ServiceSpec>, mode: Mode) -> Arc<ServiceSpec> {
     if spec.mode == mode {
         return spec.clone();
     }
