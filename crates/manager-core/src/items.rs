@@ -19,7 +19,9 @@ use model::{
     service::{Rollout, Service, ServiceSpec},
     task::{Task, TaskState},
     template,
-    validate::{Problem, validate_certificate, validate_certificate_dates, validate_template},
+    validate::{
+        Problem, is_certificate_for, validate_certificate, validate_certificate_dates, validate_template,
+    },
 };
 use seal::{Of, Place, SealError};
 
@@ -80,7 +82,8 @@ impl Manager {
             return Err(problems.into());
         }
         let newest = item.newest();
-        let same = self.unseal(item, newest.number).is_ok_and(|present| present == *value);
+        let present = self.unseal(item, newest.number).ok();
+        let same = present.as_ref() == Some(value);
         let version = if same {
             // Applied it changes nothing, and nobody is told so on an old look.
             let (value, names) = (newest.value.clone(), newest.names.clone());
@@ -93,6 +96,9 @@ impl Manager {
             let problems = is_certificate.then(|| validate_certificate_dates(value, self.now.wall));
             if let Some(problems) = problems.filter(|problems| !problems.is_empty()) {
                 return Err(problems.into());
+            }
+            if let Some(present) = present.as_ref().filter(|_| is_certificate) {
+                self.keeps_hosts(&name, present, value)?;
             }
             let number = newest.number + 1;
             self.sealed_version(&spec, number, value)?
@@ -140,6 +146,23 @@ impl Manager {
             self.store.services().filter(follows).filter(skips).map(|it| it.spec.name.clone()).collect();
         except.retain(|name| self.store.service_by_name(name).is_some());
         Ok(Command::UpdateItem { kind, name, version, except, skipping })
+    }
+
+    /// # Errors
+    /// The `new` certificate is for no host of the ports that present it, and the `present` one is
+    /// for some: two files were mixed up. One that only lacks a host is a renewal, and must not
+    /// fail for that.
+    fn keeps_hosts(&self, secret: &str, present: &Clear, new: &Clear) -> Result<(), ApiError> {
+        let ports = || self.store.certified_by(secret).flat_map(|service| &service.spec.ports);
+        let hosts =
+            || ports().filter(|it| it.presents(secret)).flat_map(|it| &it.http).flat_map(|it| &it.hosts);
+        let served = |value| hosts().find(|host| is_certificate_for(value, host));
+        let Some(host) = served(present).filter(|_| served(new).is_none()) else { return Ok(()) };
+        let message = format!(
+            "the new certificate of secret {secret} is not for {host}, and the present one stays; a port that is \
+             to have other hosts takes a secret of another name"
+        );
+        Err(ApiError::new(ErrorCode::Invalid, message))
     }
 
     /// # Errors

@@ -31,7 +31,8 @@ pub use cluster::{
     validate_node_spec, validate_request, validate_settings, validate_token,
 };
 pub use item::{
-    validate_certificate, validate_certificate_dates, validate_item, validate_template, validate_value,
+    is_certificate_for, validate_certificate, validate_certificate_dates, validate_item, validate_template,
+    validate_value,
 };
 pub use job::validate_cron;
 pub use lint::lint_service;

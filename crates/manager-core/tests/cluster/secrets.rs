@@ -463,6 +463,25 @@ fn a_certificate_that_clients_would_refuse_for_its_dates_replaces_none_that_a_po
 }
 
 #[test]
+fn a_certificate_of_other_hosts_replaces_none_that_a_port_presents() {
+    let of = |host: &str| {
+        let made = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+        made.cert.pem() + &made.signing_key.serialize_pem()
+    };
+    let (mut world, mut spec) = (World::new(81), certified("web-tls"));
+    spec.ports[0].http.as_mut().unwrap().hosts = vec!["a.site.example".into(), "b.site.example".into()];
+    create(&mut world, "web-tls", &of("placeholder.example"));
+    declare(&mut world, spec).expect("declared");
+    for host in ["still-wrong.example", "*.site.example", "b.site.example"] {
+        update(&mut world, "web-tls", &of(host));
+    }
+    let (kind, name, value) = (ItemKind::Secret, "web-tls".into(), Clear::new(of("other.example")));
+    let update = Request::UpdateItem { kind, name, value, same: false, except: vec!["web".into()] };
+    let refused = world.insist(admin(), update).expect_err("refused");
+    assert!(told(&refused).contains("is not for b.site.example"), "{refused:?}");
+}
+
+#[test]
 fn a_way_back_does_not_lose_its_certificate() {
     let mut world = World::new(81);
     let mut next = certified("new-tls");

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
+use webpki::EndEntityCert;
 use x509_parser::{public_key::PublicKey, x509::X509Version};
 
 use crate::{
@@ -98,6 +99,16 @@ pub fn validate_certificate_dates(value: &Clear, now: WallTime) -> Vec<Problem> 
         });
     }
     problems.0
+}
+
+/// Whether clients accept the first certificate of a value for this host; `false` also where one of
+/// the two cannot be read, such as `*.example`.
+pub fn is_certificate_for(value: &Clear, host: &str) -> bool {
+    let (Ok(der), Ok(host)) = (CertificateDer::from_pem_slice(value.reveal()), ServerName::try_from(host))
+    else {
+        return false;
+    };
+    EndEntityCert::try_from(&der).and_then(|it| it.verify_is_valid_for_subject_name(&host)).is_ok()
 }
 
 /// Why nodes could not present the first certificate with the key; `None` also where that is left
