@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::Result;
 use mesh::{Table, table::Port};
+use model::request::Waiting;
 use rpc::admission::{Admission, Place};
 use socket2::Socket;
 use tokio::{
@@ -78,7 +79,7 @@ impl Ports {
         for port in table.ports.keys().copied().filter(|port| !ports.contains_key(port)).collect::<Vec<_>>() {
             match self.open(port, claims) {
                 Ok(listening) => drop(ports.insert(port, listening)),
-                Err(why) => problems.push(format!("port {port} cannot be opened: {why}")),
+                Err(why) => problems.push(format!("port {port}{}: {why}", Waiting::IS_CLOSED)),
             }
         }
         problems

@@ -96,6 +96,7 @@ pub async fn finish(
     for view in &views {
         let is_surplus = |slot| matches!(slot, Slot::Replica(number) if view.service.rank(number).is_none());
         wait::warn_of_replicas_out_of_reach(view, |task| task.slot != Slot::HOOK && is_surplus(task.slot));
+        wait::warn_of_closed_ports(client, &view.service).await;
     }
     for view in &views {
         let done = view.service.rollout.as_ref().filter(|rollout| {

@@ -20,8 +20,8 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeState},
     printable::on_one_line,
-    request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
-    service::{Mode, Slot},
+    request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow, Waiting},
+    service::{Mode, Service, Slot},
     task::Task,
 };
 
@@ -510,6 +510,22 @@ pub async fn warn_of_needs(client: &Client, removed: &[&str]) {
             let name = &other.spec.name;
             output::warn(format!("service {name} needs {gone}, and starts no new replica without it"));
         }
+    }
+}
+
+/// Warns if nodes say that a port of a service serves nobody, which its replicas do not show.
+pub async fn warn_of_closed_ports(client: &Client, service: &Service) {
+    if service.spec.ports.is_empty() {
+        return;
+    }
+    // The change is done, whatever becomes of this question.
+    let lines: Vec<String> = client.ask(Request::Explain(service.id.to_string())).await.unwrap_or_default();
+    let is_closed = |line: &&str| line.contains(Waiting::IS_CLOSED) || line.contains(Waiting::IS_REFUSED);
+    let mut closed = lines.iter().filter_map(|line| line.strip_prefix("traffic: ")).filter(is_closed);
+    if let Some(first) = closed.next() {
+        let name = &service.spec.name;
+        let more = closed.next().map(|_| format!("; for the other nodes: orchctl why {name}"));
+        output::warn(format!("{name}: {first}{}", more.unwrap_or_default()));
     }
 }
 

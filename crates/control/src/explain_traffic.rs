@@ -94,7 +94,7 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
 
 /// Whether a node's problem is that of another port, or of a certificate that none presents.
 fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
-    let closed = problem.strip_prefix("port ").and_then(|rest| rest.split_once(" cannot be opened"));
+    let closed = problem.strip_prefix("port ").and_then(|rest| rest.split_once(Waiting::IS_CLOSED));
     if let Some((number, _)) = closed {
         return ports.iter().all(|port| port.published.to_string() != number);
     }

@@ -206,6 +206,8 @@ fn port_that_is_taken_on_one_node_is_named_and_served_once_it_is_free() {
         .unwrap_or_else(|error| panic!("{error:#}: {}", why(&name)));
     assert!(why("web").contains(&format!("on node {name}: port 80")), "{}", why("web"));
     assert!(site.ok(&["status"]).contains("port 80"), "{}", site.ok(&["status"]));
+    let said = site.cluster.ctl().say(&["scale", "web=1"]);
+    assert!(said.code == 0 && said.err.contains(&format!("web: on node {name}: port 80")), "{said:?}");
     site.host(1).engine().docker(&["rm", "--force", "squatter"]).expect("gone");
     site.served(80, "/version");
     wait::until_true("the problem to be gone", PATIENCE, || !why(&name).contains("port 80"))

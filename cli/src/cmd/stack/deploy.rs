@@ -305,7 +305,7 @@ pub(super) async fn run(
 }
 
 /// The unchanged services that still scale down, or keep crashing. Their list shows neither. Warns
-/// of the others if a replica runs another image than is meant.
+/// of the others if a replica runs another image than is meant, or a port serves nobody.
 async fn restless(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
     for service in plan.services.iter().filter(|service| service.change == Change::Same) {
@@ -316,6 +316,7 @@ async fn restless(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> 
         } else {
             // Nothing has waited for a replica that a drain has moved, or for a workstation's.
             unpinned(&view).into_iter().for_each(output::warn);
+            wait::warn_of_closed_ports(client, &view.service).await;
         }
     }
     Ok(names)

@@ -79,6 +79,8 @@ impl Waiting {
     pub const HAS_COPY: &str = "has a copy of its identity";
     /// Stands in `why` of a service whose certificate has ended, or is not for its host.
     pub const IS_REFUSED: &str = "clients refuse it";
+    /// What a node says of a published port that it cannot listen on, after its number.
+    pub const IS_CLOSED: &str = " cannot be opened";
     /// Begins what is said of a replica that was given up.
     pub const GIVEN_UP: &str = "has failed and is not restarted";
     /// Begins `why` of a service whose removal is under way.
