@@ -27,6 +27,7 @@ mod rest;
 mod scripts;
 mod secrets;
 mod stack_edits;
+mod stack_ports;
 mod tokens;
 mod trust;
 mod units;

@@ -9,7 +9,7 @@ use crate::PATIENCE;
 
 /// Deploys stack `s`. Each service is its name and its fields; it has an image, and no replicas
 /// unless it says `deploy`.
-fn deploy(cluster: &Cluster, services: &[(&str, &str)], more: &[&str]) -> Said {
+pub(crate) fn deploy(cluster: &Cluster, services: &[(&str, &str)], more: &[&str]) -> Said {
     let line = |(name, fields): &(&str, &str)| {
         let idle = if fields.contains("deploy") { "" } else { "deploy: { replicas: 0 }, " };
         format!("  {name}: {{ image: 'app:1', {idle}{fields} }}\n")
@@ -21,7 +21,7 @@ fn deploy(cluster: &Cluster, services: &[(&str, &str)], more: &[&str]) -> Said {
 }
 
 #[track_caller]
-fn ends(said: Said, code: i32, text: &str) {
+pub(crate) fn ends(said: Said, code: i32, text: &str) {
     assert!(said.code == code && said.all().contains(text), "{said:?}");
 }
 
@@ -551,7 +551,7 @@ fn what_is_external_and_not_there_is_named_before_anything_changes() {
 }
 
 /// Deploys a stack with a service that has `fields`, below the keys of the `top` level.
-fn deploy_below(cluster: &Cluster, stack: &str, top: &str, fields: &str) -> Said {
+pub(crate) fn deploy_below(cluster: &Cluster, stack: &str, top: &str, fields: &str) -> Said {
     let file = cluster.dir().join("compose.yaml");
     let service = format!("web: {{ image: 'app:1', deploy: {{ replicas: 0 }}, {fields} }}");
     std::fs::write(&file, format!("{top}\nservices:\n  {service}\n")).expect("written");
@@ -739,18 +739,4 @@ fn service_that_was_rolled_back_to_an_older_external_secret_is_told_of() {
     for verb in ["diff", "deploy"] {
         ends(run(verb), 0, "s_web keeps version 1 of secret key, whose newest is 2");
     }
-}
-
-#[test]
-fn failed_deployment_says_that_its_certificate_stays() {
-    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let run = |more: &str| {
-        let made = rcgen::generate_simple_self_signed(["web.example".to_owned()]).expect("made");
-        let pem = made.cert.pem() + &made.signing_key.serialize_pem();
-        let fields = format!("x-orch: {{ publish: '8443:80,tls=s_tls' }}, {more}");
-        deploy_below(&cluster, "s", &format!("secrets: {{ tls: {{ content: {pem:?} }} }}"), &fields)
-    };
-    ends(run(""), 0, "");
-    let said = run("privileged: true");
-    assert!(said.code != 0 && said.err.contains("new certificate s_tls; that is not taken back"), "{said:?}");
 }

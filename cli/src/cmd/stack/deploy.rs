@@ -30,7 +30,7 @@ use super::{
     note_as_deployed,
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags,
-    remove::after_removal,
+    remove::{after_removal, spare_certificates},
     services,
     undo::{Undo, go_back, take_back},
 };
@@ -97,6 +97,7 @@ pub(super) async fn run(
     no_job_runs_ahead(&client, &plan, &present, None).await?;
     // What only gives up replicas leaves room and quota for the others.
     plan.services.sort_by_key(|service| !service.shrinks(&present));
+    plan.free_ports_first(&present);
     if present.services.is_empty() {
         plan.services.sort_by_cached_key(|service| turn_for_volumes(&service.spec, stack));
     }
@@ -278,6 +279,7 @@ pub(super) async fn run(
             await_ended_runs(&client, &stack.name).await?;
         }
         spare_changed(&client, stack, &mut plan.surplus, &present).await?;
+        spare_certificates(&client, stack, &mut plan.surplus).await?;
         prune_objects(&client, &plan.surplus).await?;
     } else {
         let surplus = plan.surplus.names();
@@ -443,9 +445,8 @@ async fn await_services(
 
 /// Whether a service wants a port of another one that changes after it.
 fn takes_port(service: &ServicePlan, plan: &Plan, present: &Present) -> bool {
-    let later = plan.services.iter().skip_while(|other| other.name != service.name).skip(1);
-    let mut held = later.filter_map(|other| present.service(&other.name)).flat_map(|other| &other.spec.ports);
-    held.any(|held| service.spec.ports.iter().any(|port| port.clashes(held)))
+    let mut later = plan.services.iter().skip_while(|other| other.name != service.name).skip(1);
+    later.any(|other| service.wants_port_of(other, present))
 }
 
 /// The managers go on with a release that nobody waits for, but not with what comes after it.

@@ -125,6 +125,12 @@ pub fn is_of(stack: &str, labels: &BTreeMap<String, String>) -> bool {
 }
 
 impl ServicePlan {
+    /// Whether it is to have a port that `other` has now.
+    pub fn wants_port_of(&self, other: &Self, present: &Present) -> bool {
+        let mut held = present.service(&other.name).into_iter().flat_map(|other| &other.spec.ports);
+        held.any(|held| self.spec.ports.iter().any(|port| port.clashes(held)))
+    }
+
     /// Whether a service keeps its template and gets fewer replicas.
     pub fn shrinks(&self, present: &Present) -> bool {
         let known = present.service(&self.name).filter(|known| known.spec.template == self.spec.template);
@@ -327,6 +333,39 @@ impl Present {
 }
 
 impl Plan {
+    /// Puts a service that gives up a port before the one that takes it, with those that it needs.
+    /// The order stays where that goes in a circle.
+    pub fn free_ports_first(&mut self, present: &Present) {
+        let mut order = Vec::new();
+        if self.services.iter().all(|service| self.take_turn(service, present, &mut Vec::new(), &mut order)) {
+            self.services.sort_by_key(|service| order.iter().position(|name| *name == service.name));
+        }
+    }
+
+    /// Adds a service to the `order` behind those that it waits for; `false`: one of them is
+    /// `waiting` for it.
+    fn take_turn<'a>(
+        &'a self,
+        service: &'a ServicePlan,
+        present: &Present,
+        waiting: &mut Vec<&'a str>,
+        order: &mut Vec<String>,
+    ) -> bool {
+        if order.contains(&service.name) || waiting.contains(&&*service.name) {
+            return order.contains(&service.name);
+        }
+        // In its own turn it has its needs behind it, or only gives up replicas.
+        let is_early = !waiting.is_empty();
+        let others = || self.services.iter().filter(|other| other.name != service.name);
+        let needed = others().filter(|other| is_early && service.spec.needs.contains(&other.name));
+        let mut before = needed.chain(others().filter(|other| service.wants_port_of(other, present)));
+        waiting.push(&service.name);
+        let has_turn = before.all(|other| self.take_turn(other, present, waiting, order));
+        waiting.pop();
+        order.push(service.name.clone());
+        has_turn
+    }
+
     /// Compares. `now`: seconds since 1970.
     pub fn new(stack: &Stack, present: &Present, now: u64) -> Self {
         let is_new = |network: &&NetworkSpec| present.networks.iter().all(|known| known.name != network.name);

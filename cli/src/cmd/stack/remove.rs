@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use model::{
     id::ServiceId,
+    item::ItemKind,
     request::{ApiError, ErrorCode, Request},
-    service::Service,
+    service::{Service, ServiceSpec},
 };
 
 use super::{
@@ -92,6 +93,29 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
         }
     }
     failures.into_result()
+}
+
+/// Takes the certificates from what is pruned without which a service of the stack could not go
+/// back. The managers hold one only until the release is done.
+pub(super) async fn spare_certificates(
+    client: &Client,
+    stack: &Stack,
+    surplus: &mut Surplus,
+) -> Result<(), Failure> {
+    for ServiceSpec { name: service, .. } in &stack.services {
+        if surplus.items.is_empty() {
+            break;
+        }
+        let seen = if_there(wait::view(client, service.clone()).await)?;
+        let Some(before) = seen.and_then(|(view, _)| view.service.previous) else { continue };
+        let is_needed = |(kind, name): &mut (ItemKind, String)| {
+            *kind == ItemKind::Secret && before.ports.iter().any(|port| port.presents(name))
+        };
+        for (_, name) in surplus.items.extract_if(.., is_needed) {
+            output::warn(format!("secret {name} stays: a rollback of service {service} would present it"));
+        }
+    }
+    Ok(())
 }
 
 /// What is there of a stack when the removals have ended that are in the way of its deployment.

@@ -598,6 +598,14 @@ pub(super) async fn rollback(
     going.sort_by_key(|it| later.contains(&it.id));
     let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
     for service in &going {
+        if service.template == TemplateVersion(1) {
+            let name = &service.spec.name;
+            output::warn(format!(
+                "service {name} came with that deployment, and stays with its ports: orchctl service rm {name}"
+            ));
+            refused.push(name.clone());
+            continue;
+        }
         match send_back(&client, service).await {
             Ok((mut target, at)) => {
                 target.expected.made = Some(TemplateVersion(service.template.0 + 1));
