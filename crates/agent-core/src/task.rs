@@ -530,25 +530,19 @@ impl Task {
         let is_unexplained =
             is_wanted && !exit.oom && !lacked_memory && named.as_ref().is_none_or(|it| it.error.is_none());
         let was_stopped = is_just_signalled && is_unexplained;
-        // What runs once and is found ended after a reboot may not have done its work.
+        // What runs once may not have done its work if it ends with 0 when it is told to stop, or
+        // is found ended after a reboot.
         let runs_once = |own: &Assignment| !own.is_replica || own.restart.condition == RestartCondition::None;
-        let was_cut =
-            container.ended_with_engine && is_unexplained && self.assignment.as_ref().is_some_and(runs_once);
+        let was_cut = (was_stopped || (container.ended_with_engine && is_unexplained))
+            && self.assignment.as_ref().is_some_and(runs_once);
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
             return;
         }
         let killed = named.as_ref().is_some_and(|cause| cause.signal.is_some());
-        // A job or a hook that ends with 0 when it is told to stop has not done its work.
         let is_replica = self.assignment.as_ref().is_some_and(|own| own.is_replica);
-        let failed = unfit
-            || exit.oom
-            || exit.code != 0
-            || killed
-            || interrupted
-            || was_cut
-            || (was_stopped && !is_replica);
+        let failed = unfit || exit.oom || exit.code != 0 || killed || interrupted || was_cut;
         // The next lease may have come while it was being stopped for want of one.
         let unleased = (exit.code == 137 || may_be_asked) && self.lacks_lease(context.now)
             || was_well && self.lease().is_some();
