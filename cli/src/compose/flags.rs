@@ -3,13 +3,14 @@
 use clap::Args;
 use model::{
     cron::CronSpec,
+    job::JobPolicy,
     service::{RestartCondition, ServiceSpec},
 };
 use serde_json::Value;
 
 use super::section::{Section, Verdict, scalar};
 use crate::{
-    args::{Create, CronSet, SpecFlags},
+    args::{Create, CronSet, OnLostArg, SpecFlags},
     spec, value,
 };
 
@@ -29,6 +30,30 @@ pub(super) fn own_flags(
         spec::create::draft(&create, spec.clone()).map_err(|failure| failure.to_string())?;
     note_dropped(&create, spec, &changed, service);
     problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
+}
+
+/// What `x-orch` of a job has beside those.
+#[derive(Args)]
+struct OfJob {
+    #[arg(long)]
+    deadline: Option<String>,
+    #[arg(long, value_enum)]
+    on_lost: Option<OnLostArg>,
+}
+
+/// Takes those out of `flags`.
+pub(super) fn take_job_flags(flags: &mut Value) -> Value {
+    ["deadline", "on-lost"].into_iter().filter_map(|key| flags.as_object_mut()?.remove_entry(key)).collect()
+}
+
+/// Writes them into a job's `policy`.
+pub(super) fn job_flags(flags: Value, policy: &mut JobPolicy) -> Result<(), String> {
+    let OfJob { deadline, on_lost } = parsed(flags)?;
+    policy.on_lost = on_lost.map_or(policy.on_lost, Into::into);
+    if let Some(text) = deadline {
+        policy.deadline = value::duration(&text).map_err(|why| format!("deadline: {why}"))?;
+    }
+    Ok(())
 }
 
 /// With a schedule it has the flags of `cron set`.

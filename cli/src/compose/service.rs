@@ -8,9 +8,10 @@ use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
     item::{FileMode, FileMount},
+    job::OnLost,
     runtime::{LogDriver, Runtime},
     security::{Device, capability_name},
-    service::{FailureAction, ServiceSpec},
+    service::{FailureAction, RestartCondition, ServiceSpec},
 };
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ use super::{
     Known, NAMESPACE,
     deploy::{deploy, note_overruled, order_for_volumes, platform, resources, restart},
     device, env_file, environment,
-    flags::{OWN, own_flags, scheduled},
+    flags::{OWN, job_flags, own_flags, scheduled, take_job_flags},
     port,
     section::{Section, Verdict, scalar},
     short, volume,
@@ -92,19 +93,28 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         Some(_) => section.notes.problem(&section.at("profiles"), "a list is expected here; write [NAME]"),
     }
     section.ignore(&IGNORED);
-    let own = section.take(OWN);
+    let mut own = section.take(OWN);
     let (path, notes) = (section.at(OWN), section.notes);
     let service = Section::new(&section.path, Value::Null, notes);
     section.finish();
-    let Some(flags) = own else { return spec };
-    if flags.get(SCHEDULE).is_none() {
-        let mut spec = notes.check(&path, own_flags(flags, &spec, &service)).unwrap_or(spec);
+    if own.as_ref().is_none_or(|flags| flags.get(SCHEDULE).is_none()) {
+        let is_awaited = known.complete.contains(name);
+        let of_job = own.as_mut().filter(|_| is_awaited || spec.job.is_some()).map(take_job_flags);
+        let flagged = own.and_then(|flags| notes.check(&path, own_flags(flags, &spec, &service)));
+        let mut spec = flagged.unwrap_or(spec);
+        // A migration that is not to be restarted must not begin anew on another node either.
+        if is_awaited && spec.template.restart.condition == RestartCondition::None {
+            spec.job.get_or_insert_default().on_lost = OnLost::Fail;
+        }
+        if let Some(flags) = of_job {
+            notes.check(&path, job_flags(flags, spec.job.get_or_insert_default()));
+        }
         if let Some(failover) = spec.failover.as_mut().filter(|it| known.services.contains(&it.peer)) {
             failover.peer = known.scoped(&failover.peer);
         }
         return spec;
     }
-    match notes.check(&path, scheduled(flags, &spec, &service)) {
+    match notes.check(&path, scheduled(own.unwrap_or_default(), &spec, &service)) {
         None => spec,
         Some(mut cron) => {
             let job = ServiceSpec { name: spec.name, ..(*cron.job).clone() };

@@ -1,5 +1,7 @@
 //! Files that Compose accepts, and that need a remark or a refusal here.
 
+use model::job::OnLost;
+
 use super::*;
 
 /// A stack whose service `a` has these keys, with more at the top level.
@@ -118,4 +120,21 @@ fn a_volume_that_is_a_directory_of_any_node_is_told() {
     let stack = with("image: a:1, volumes: ['d:/d']", volumes).unwrap();
     let told = verdict(&stack, "volumes.d.driver_opts");
     assert!(matches!(told, Verdict::Mapped(text) if text.contains("/srv/d of whichever node")), "{told:?}");
+}
+
+#[test]
+fn a_migration_that_must_not_begin_twice_does_not_after_its_node_is_lost() {
+    let other = "  b: { image: b:1, depends_on: { a: { condition: service_completed_successfully } } }";
+    let policy = |keys: &str, top| {
+        let job = with(&format!("image: a:1, {keys}"), top).unwrap().services.remove(0).job.unwrap();
+        (job.on_lost, job.deadline.as_secs() / 3600)
+    };
+    assert_eq!(policy("", other), (OnLost::RunAgain, 24));
+    assert_eq!(policy("restart: 'no'", other), (OnLost::Fail, 24));
+    assert_eq!(policy("restart: 'no', x-orch: { on-lost: run-again }", other), (OnLost::RunAgain, 24));
+    assert_eq!(policy("x-orch: { restart-condition: none }", other), (OnLost::Fail, 24));
+    let own = "x-orch: { on-lost: fail, deadline: 2h, env: A=1 }";
+    assert_eq!(policy(&format!("deploy: {{ mode: replicated-job }}, {own}"), ""), (OnLost::Fail, 2));
+    assert!(refusal(&format!("image: a:1, {own}"), "").contains("--deadline"), "it is no job");
+    assert!(refusal("image: a:1, x-orch: { deadline: soon }", other).contains("x-orch: deadline"));
 }

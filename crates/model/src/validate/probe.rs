@@ -61,7 +61,8 @@ pub(super) fn restarted(problems: &mut Problems, container: &ContainerSpec, rest
         container.probes.liveness.is_none() || restart.condition != RestartCondition::None,
         "template.container.probes.liveness",
         || {
-            "a liveness probe restarts, and the restart condition is none; declare readiness, or a condition"
+            "a liveness probe restarts, and the restart condition is none; declare readiness, a condition, or \
+             for a job retries"
                 .into()
         },
     );
