@@ -62,7 +62,7 @@ enum Work {
 impl Manager {
     /// Carries a change out; this member leads and serves.
     pub(crate) fn carry_on(&mut self, ask: Ask) {
-        let asked = Asked { origin: origin_of(&ask), ..Asked::of(&ask) };
+        let asked = Asked { origin: origin_of(&self.store, &ask), ..Asked::of(&ask) };
         if ask.is_preview {
             return self.preview(ask, &asked);
         }

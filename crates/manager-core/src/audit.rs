@@ -14,9 +14,10 @@ use model::{
     command::Command,
     id::{MemberId, RequestId, TokenId},
     identity::Identity,
-    request::{ApiError, ErrorCode, Response},
+    request::{ApiError, ErrorCode, Request, Response},
     time::Instant,
 };
+use store::Store;
 
 use crate::{Manager, SpaceState, proposal::Purpose, query::Ask};
 
@@ -309,10 +310,27 @@ impl Manager {
 }
 
 /// The origin with what the request itself says of it.
-pub(crate) fn origin_of(ask: &Ask) -> Origin {
+pub(crate) fn origin_of(store: &Store, ask: &Ask) -> Origin {
     let job = audit::about::job(&ask.request).or_else(|| ask.origin.job.clone());
-    let reason = audit::about::reason(&ask.request).map(|reason| audit::cut(&reason, MAX_TEXT));
-    Origin { job, reason, ..ask.origin.clone() }
+    let reason = audit::about::reason(&ask.request).or_else(|| detail(store, &ask.request));
+    Origin { job, reason: reason.map(|reason| audit::cut(&reason, MAX_TEXT)), ..ask.origin.clone() }
+}
+
+/// What a record's verb and name would leave open. It travels in the entry: the records of stored
+/// logs have to come out as they did.
+fn detail(store: &Store, request: &Request) -> Option<String> {
+    match request {
+        Request::UpdateUser { change, .. } => {
+            Some(if change.disabled? { "disabled" } else { "enabled" }.into())
+        }
+        Request::SetSettings(settings) => {
+            let known = &store.cluster()?.settings.volume_homes;
+            let (volume, home) =
+                settings.volume_homes.iter().find(|(name, it)| known.get(*name) != Some(it))?;
+            Some(format!("home of volume {volume}: {}", store.node(*home)?.facts.hostname))
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -445,7 +445,12 @@ impl Control {
     /// The last word to a client. A proof that failed makes the next tries of its address wait.
     fn refusal(&self, call: &Call, error: ApiError) -> ApiError {
         if call.is_unproven() && call.has_failed(&error) {
-            self.context.backoff.note(call.peer.address().ip(), std::time::Instant::now());
+            let address = call.peer.address().ip();
+            self.context.backoff.note(address, std::time::Instant::now());
+            // A pipeline reads first, and no refused read has a record of its own.
+            if matches!(call.identity, Identity::Bearer(_)) && call.request.is_read() {
+                self.context.reject(address, call.identity.clone(), Status::unauthenticated(&error.message));
+            }
         }
         error.without_referral()
     }

@@ -205,6 +205,8 @@ fn expired_and_removed_tokens_change_nothing_and_their_streams_end() {
         refused(&said, "deploy token");
     }
     refused(&door.deploy(&token, &digest('b')), "not accepted");
+    let is_on_record = || ctl.ok(&["audit", "ls"]).is_ok_and(|all| all.contains("unproven deploy-token"));
+    tests::wait::until_true("its use to be on record", PATIENCE, is_on_record).expect("it is");
     let again = door.token("ci", &[]);
     refused(&door.deploy(&token, &digest('b')), "not accepted");
 

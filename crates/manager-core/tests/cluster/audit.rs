@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use manager_core::{Config, Recovered};
 use model::{
+    access::{UserChange, UserSpec},
     audit::{Record, Verdict},
     command::{Command, Entry},
     identity::{Identity, Role},
     request::{ErrorCode, Request, Response},
+    route::IngressPort,
 };
 use proto::codec::decode;
 
@@ -195,4 +197,42 @@ fn all_managers_come_to_the_same_head_and_only_admins_read_it() {
     }
     let Response::Audit(page) = world.admin(read) else { panic!("another answer") };
     assert_eq!(page.anchor.follow_all(&page.records), Ok(page.head));
+}
+
+#[test]
+fn a_record_says_which_home_was_set_and_takes_no_update_for_a_deployment() {
+    let mut world = World::new(9);
+    let node = world.join_node();
+    let host = world.store(ONE).node(node).expect("joined").facts.hostname.clone();
+    let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    settings.volume_homes.insert("rows".into(), node);
+    world.admin(Request::SetSettings(settings.clone()));
+    assert_eq!(last(&world).reason, format!("home of volume rows: {host}"));
+    world.admin(Request::SetSettings(settings));
+    assert_eq!(last(&world).reason, "");
+
+    let mut web = spec("web", 0);
+    web.ports.push(IngressPort { published: 8080, target: 80, http: None, proxy_protocol: false });
+    world.admin(Request::CreateService(web.clone().into()));
+    web.labels.insert("a".into(), "b".into());
+    let expected = world.store(ONE).service_by_name("web").expect("declared").generation;
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    assert_eq!(last(&world).verb, "update");
+}
+
+#[test]
+fn a_record_says_whether_a_user_was_disabled_or_enabled() {
+    let mut world = World::new(10);
+    let roles = vec!["viewer".parse().expect("a role")];
+    world.admin(Request::CreateUser(UserSpec {
+        name: "ann".into(),
+        roles,
+        life: Duration::from_secs(3_600),
+    }));
+    for (disabled, reason) in [(true, "disabled"), (false, "enabled")] {
+        let change = UserChange { disabled: Some(disabled), ..UserChange::default() };
+        world.admin(Request::UpdateUser { user: "ann".into(), change });
+        let record = records(&world).into_iter().rfind(|record| record.kind == "user");
+        assert_eq!(record.expect("a record").reason, reason);
+    }
 }

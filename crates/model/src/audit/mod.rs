@@ -40,7 +40,8 @@ pub struct Origin {
     /// What the client says it works for, such as the URL of a CI job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
-    /// Why it is done although something speaks against it, in the client's words.
+    /// Why it is done although something speaks against it, in the client's words; or what the
+    /// leader adds to its record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

@@ -6,6 +6,7 @@ use model::{
     command::Command,
     id::{CronId, MemberId, NetworkId, NodeId, ServiceId, TokenId, UserId},
     item::ItemKind,
+    service::ReleaseNote,
 };
 use serde::Serialize;
 
@@ -60,7 +61,10 @@ impl Subject {
                 subject("create", "service", Object::Services(vec![*id]), &spec.name)
             }
             Command::UpdateService { id, note, .. } => {
-                service(if note.is_empty() { "update" } else { "deploy" }, id)
+                // The leader sets these by itself.
+                let own =
+                    ReleaseNote { skips_unfinished: false, keeps_targets: false, ..ReleaseNote::clone(note) };
+                service(if own.is_empty() { "update" } else { "deploy" }, id)
             }
             Command::ScaleServices(scales) => {
                 let ids = scales.iter().map(|(id, _)| *id).collect();
