@@ -120,6 +120,10 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         "note: a backup has neither manager.toml ([backup], aliases) nor what `orch-manager lock` has set: \
          bring them back before the start."
     );
+    say!("note: replicas that were moved or replaced after the backup stop at the start, and begin anew.");
+    if let Some(own) = recovery.state.member(member).filter(|own| own.name != args.name) {
+        say!("note: it is listed as {}: a restored manager is named by its address.", own.name);
+    }
     say!("Then join new managers (`orchctl token create --role manager`); never start the old ones again.");
     if !view.managers.contains(&address) {
         say!(

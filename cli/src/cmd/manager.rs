@@ -79,6 +79,10 @@ pub async fn run(session: &Session, command: ManagerCommand) -> Result<Code, Fai
             client.change(Request::RemoveMember(*id)).await?;
             session.print(id, || format!("manager {name} ({id}) was removed"));
             warn_of_absent(&nodes);
+            output::note(
+                "other people find new managers only after `orchctl context sync`, which takes one that they know; \
+                 pipelines by ORCH_MANAGERS",
+            );
             // It may have been the only one that this context knows. Its successor may have its
             // address.
             let is_vacant =

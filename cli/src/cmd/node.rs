@@ -8,7 +8,7 @@ use model::{
     task::Task,
 };
 
-use super::{Session, get_node, hosts, inspect, network};
+use super::{Session, cron, get_node, hosts, inspect, network};
 use crate::{
     args::{NodeCommand, NodeUpdate, WaitFlags},
     client::Client,
@@ -185,9 +185,12 @@ async fn used_volumes(client: &Client, view: &NodeView) -> Result<Vec<(String, U
     services.retain(|row| {
         row.service.spec.mode != Mode::Global && tasks.iter().any(|task| task.service == row.service.id)
     });
+    // Between its runs a cron has no task there.
+    let mut crons = cron::crons(client).await.unwrap_or_default();
+    crons.retain(|cron| cron.spec.job.mode != Mode::Global);
     let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
     let used = |volume: &String| {
-        let specs = services.iter().map(|row| &row.service.spec);
+        let specs = services.iter().map(|row| &row.service.spec).chain(crons.iter().map(|it| &it.spec.job));
         let users = specs.filter(|spec| spec.template.container.volumes().any(|it| it == volume));
         let mut writers = users.clone().filter(|spec| spec.template.container.writes_volume(volume));
         let home = homes.get(volume);

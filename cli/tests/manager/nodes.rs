@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use model::{
     container::{Mount, MountSource},
-    id::{Generation, MemberId, ServiceId},
+    cron::{Cron, CronSpec},
+    id::{CronId, Generation, MemberId, ServiceId},
     identity::Identity,
     request::{Request, Response, ServiceRow},
     service::{Failover, Mode, ServiceSpec},
@@ -18,18 +19,16 @@ use crate::{
     objects::{changed, node, service, status, task},
 };
 
+fn data() -> Mount {
+    let source = MountSource::Volume("data".into());
+    Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }
+}
+
 /// Node h1 has volume data, which a replica of service ispyb there writes to.
 async fn manager(site: &Site, change: fn(&mut ServiceSpec)) -> Manager {
     let (mut service, mut node) = (service(1), node());
     let spec = Arc::make_mut(&mut service.spec);
-    let source = MountSource::Volume("data".into());
-    spec.template.container.mounts.push(Mount {
-        source,
-        target: "/data".into(),
-        read_only: false,
-        cache: false,
-        shared: false,
-    });
+    spec.template.container.mounts.push(data());
     change(spec);
     node.node.facts.volumes = ["data".to_owned()].into();
     node.tasks.push(Task { node: Some(node.node.id), service: ServiceId(1), ..task(TaskState::Running) });
@@ -62,6 +61,27 @@ async fn one_replica_s_volume_is_moved_or_given_another_home() {
     let manager = manager(&site, |_| {}).await;
     site.run(&manager, "node drain --detach h1").await.check(0, &["orchctl volume move data --to NODE"]);
     site.run(&manager, "node rm --force h1").await.check(0, &["orchctl volume set-home data NODE"]);
+}
+
+#[tokio::test]
+async fn a_drain_between_two_runs_of_a_cron_names_its_volume() {
+    let (site, mut node, mut job) = (Site::new(), node(), ServiceSpec::default());
+    node.node.facts.volumes = ["data".to_owned()].into();
+    job.template.container.mounts.push(data());
+    let (spec, at) = (Arc::new(CronSpec { job: job.into(), ..CronSpec::default() }), ClusterTime(1));
+    let (id, generation, runs) = (CronId(1), Generation(1), Vec::new());
+    let cron = Cron { id, generation, spec, created: at, updated: at, decided: at, next: None, runs };
+    let script = move |request: &Request, _| {
+        Ok(match request {
+            Request::GetNode(_) => Response::Node(node.clone().into()),
+            Request::ListServices => Response::Services(Vec::new()),
+            Request::ListCrons => Response::Crons(vec![cron.clone()]),
+            Request::GetStatus => Response::Status(status().into()),
+            _ => changed(),
+        })
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "node drain --detach h1").await.check(0, &["orchctl volume move data --to NODE"]);
 }
 
 #[tokio::test]

@@ -505,6 +505,10 @@ fn each_replica_s_copy_has_snapshots_of_its_own() {
     site.ok(&["volume", "set-home", "rows", nodes[0], "--confirm", "rows"]);
     let said = site.cluster.ctl().say(&["volume", "restore", "rows", "--to", nodes[0], "--confirm", "rows"]);
     assert!(said.code == 1 && said.err.contains("name one with --snapshot"), "{said:?}");
+    let again =
+        ["volume", "restore", "rows", "--to", nodes[0], "--confirm", "rows", "--snapshot", &id(&first)];
+    let said = site.cluster.ctl().say(&again);
+    assert!(said.code == 0 && !said.err.contains("set-home"), "that is its home: {said:?}");
 }
 
 #[test]

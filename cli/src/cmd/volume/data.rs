@@ -6,7 +6,7 @@ use model::{
     cluster::{Object, ObjectKind},
     exec::{Exec, Frame, NODE_LOST, Work},
     node::Facts,
-    request::{ErrorCode, ExecPlace, Request},
+    request::{ClusterStatus, ErrorCode, ExecPlace, Request},
     volume::{
         BackedUp, BackupPlan, DataTask, DataWork, Restored, Snapshot, Volume, VolumeFacts, VolumeOptions,
         VolumeSpec, chosen,
@@ -169,7 +169,8 @@ pub(super) async fn restore(
     let is_heard = |known: &Facts| !restored.former.iter().chain([&name]).any(|it| known.lacks_volume(it));
     until_heard(client, &place, is_heard).await;
     let node = place.node;
-    if is_elsewhere {
+    let is_home = |status: ClusterStatus| status.settings.volume_homes.get(&name) == Some(&place.on);
+    if is_elsewhere && !client.ask(Request::GetStatus).await.is_ok_and(is_home) {
         output::note(format!(
             "services that ran on another node use it after: orchctl volume set-home {name} {node}. Not so where \
              each replica has its own copy"
