@@ -90,6 +90,7 @@ impl<'a> Call<'a> {
     ) -> Result<impl Future<Output = (usize, Duration, Attempt)> + use<'a>, Failure> {
         if self.next.is_empty() {
             self.attempts.round()?;
+            self.attempts.warn_if_long();
             self.next = std::mem::take(&mut self.tried);
             self.pause = (self.pause * 2).min(LONGEST_PAUSE);
         }

@@ -44,6 +44,7 @@ pub use stream::{
     BackupItem, BackupStream, ExecInput, ExecOutput, ExecStream, LogItem, LogStream, WatchItem, WatchStream,
 };
 use unreachable::Attempts;
+pub use unreachable::NO_MANAGER;
 
 use crate::{
     context::Context,

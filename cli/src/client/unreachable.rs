@@ -12,10 +12,12 @@ use rpc::tls::{Refusal, TlsError};
 use super::{ATTEMPT_LIMIT, hedge::HEDGE};
 use crate::exit::{Code, Failure};
 
+/// Begins the message of a call that has reached none.
+pub const NO_MANAGER: &str = "no manager of context";
 /// For so long after a manager's last answer somebody is taken to be there.
 const BUSY_COUNTS: Duration = Duration::from_secs(60);
 /// Longer than a command waits that has no `--timeout` and follows nothing.
-const BUSY_IS_TOLD: Duration = Duration::from_secs(20);
+const TROUBLE_IS_TOLD: Duration = Duration::from_secs(20);
 
 /// Why a manager could not be asked.
 struct Reason {
@@ -36,7 +38,7 @@ pub struct Attempts {
     hopeless: BTreeSet<String>,
     /// The last answer of a manager that could not decide, and when it came.
     busy: Option<(ApiError, Instant)>,
-    first_busy: Option<Instant>,
+    first_trouble: Option<Instant>,
     has_warned: bool,
 }
 
@@ -51,14 +53,14 @@ impl Attempts {
             reasons: BTreeMap::new(),
             hopeless: BTreeSet::new(),
             busy: None,
-            first_busy: None,
+            first_trouble: None,
             has_warned: false,
         }
     }
 
     /// A manager answered that it cannot decide.
     pub fn busy(&mut self, error: ApiError) {
-        self.first_busy.get_or_insert_with(Instant::now);
+        self.first_trouble.get_or_insert_with(Instant::now);
         self.busy = Some((error, Instant::now()));
     }
 
@@ -67,6 +69,7 @@ impl Attempts {
     /// # Errors
     /// No manager can be asked, and trying again would not help: a certificate is refused everywhere.
     pub fn failed(&mut self, address: String, status: &tonic::Status) -> Result<(), Failure> {
+        self.first_trouble.get_or_insert_with(Instant::now);
         let tls = TlsError::in_chain(status);
         let retry = tls.as_ref().is_none_or(is_passing);
         let is_wrong_ca = matches!(tls, Some(TlsError::WrongCa | TlsError::Refused(Refusal::UnknownCa)));
@@ -97,13 +100,20 @@ impl Attempts {
         Ok(())
     }
 
-    /// Tells the user, once, why a stream has not been opened for a while.
+    /// Tells the user, once, why there has been no answer for a while.
     pub fn warn_if_long(&mut self) {
-        let Some((error, _)) = self.busy.as_ref().filter(|_| !self.has_warned) else { return };
-        if self.first_busy.is_some_and(|first| first.elapsed() >= BUSY_IS_TOLD) {
-            crate::output::warn(format!("waiting: {}", error.message));
-            self.has_warned = true;
+        if let Some(why) = self.news(TROUBLE_IS_TOLD) {
+            crate::output::warn(format!("waiting: {why}"));
         }
+    }
+
+    /// What is wrong, once it has been for so long; only once.
+    fn news(&mut self, after: Duration) -> Option<String> {
+        if self.first_trouble?.elapsed() < after || std::mem::replace(&mut self.has_warned, true) {
+            return None;
+        }
+        let nobody = || format!("{NO_MANAGER} \"{}\" can be reached", self.context);
+        Some(self.busy.as_ref().map_or_else(nobody, |(error, _)| error.message.clone()))
     }
 
     /// The time is over.
@@ -121,7 +131,7 @@ impl Attempts {
     fn unreachable(&self) -> Failure {
         // A refusal can get lost with its connection: that of one manager speaks for those that said nothing.
         let code = if self.hopeless.is_empty() { Code::ERROR } else { Code::DENIED };
-        let mut message = format!("no manager of context \"{}\" can be reached:", self.context);
+        let mut message = format!("{NO_MANAGER} \"{}\" can be reached:", self.context);
         for (address, reason) in &self.reasons {
             message.push_str(&format!("\n  {address}: {}", reason.text));
         }
@@ -165,6 +175,16 @@ mod tests {
             assert!(failure.message.contains(part), "{failure}");
         }
         assert_eq!(failure.code, Code::ERROR);
+    }
+
+    #[test]
+    fn who_waits_is_told_once_that_nobody_answers() {
+        let mut attempts = Attempts::new("prod", 1, Duration::ZERO);
+        assert_eq!(attempts.news(Duration::ZERO), None);
+        attempts.failed("a:1".into(), &tonic::Status::unavailable("connection refused")).unwrap();
+        let told =
+            [TROUBLE_IS_TOLD, Duration::ZERO, Duration::ZERO].map(|after| attempts.news(after).is_some());
+        assert_eq!(told, [false, true, false]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use model::{
 };
 
 use crate::{
-    client::{Client, WatchItem},
+    client::{Client, NO_MANAGER, WatchItem},
     exit::{Code, Failure},
     output::{
         self,
@@ -117,13 +117,22 @@ pub async fn bounded_by<T>(
             Code::DEADLINE,
             format!("not finished in time; {what} goes on (orchctl status and orchctl why NAME say what it waits for){}", client.unfinished.take()),
         )),
-        done = work => done.map_err(|mut failure| {
-            if failure.api == Some(ErrorCode::Unauthenticated) {
-                failure.message = format!("{}\nno longer waiting; {what} goes on", failure.message);
-            }
-            failure
-        }),
+        done = work => done.map_err(|failure| cut_off(failure, what)),
     }
+}
+
+/// Says that the change goes on, if only the wait for it has failed. Exit 1 would mean that a job
+/// has failed, and a pipeline would run it again.
+fn cut_off(mut failure: Failure, what: &str) -> Failure {
+    let has_no_leader = matches!(failure.api, Some(ErrorCode::Unavailable | ErrorCode::NotLeader));
+    let is_away = failure.code == Code::ERROR && (has_no_leader || failure.message.starts_with(NO_MANAGER));
+    if is_away {
+        failure.code = Code::DEADLINE;
+    }
+    if is_away || failure.api == Some(ErrorCode::Unauthenticated) {
+        failure.message = format!("{}\nno longer waiting; {what} goes on", failure.message);
+    }
+    failure
 }
 
 /// Shows the lines, and keeps some that are not done for [`bounded`]. They outlast a look at which
