@@ -40,6 +40,14 @@ impl Document {
         };
         let kind = take("kind")?;
         let name = take("name").or_else(|missing| take("host").map_err(|_| missing))?;
+        // It would pass for one that is left out, and the present value would stay.
+        if let Some(field) =
+            ["value", "value_base64"].iter().find(|it| fields.get(**it) == Some(&Value::Null))
+        {
+            return Err(format!(
+                "{field} is empty, or begins with # or &; put quotes around it, or leave it out"
+            ));
+        }
         Ok(Self { kind, name, fields })
     }
 
@@ -159,8 +167,15 @@ fn from_yaml(text: &str) -> Result<Vec<Value>, String> {
             max_events: 10_000_000,
             enforce_alias_anchor_ratio: false,
         },
+        // What `!vault` has encrypted would become the password.
+        reject_unsupported_tags: true,
     };
-    serde_saphyr::from_multiple_with_options(text, options).map_err(without_excerpt)
+    // The tag may be a password that lacks its quotes.
+    let without_tag = |error: String| match error.split_once("unsupported tag") {
+        Some((place, _)) => format!("{place}a tag (!) means nothing here; put quotes around a text"),
+        None => error,
+    };
+    serde_saphyr::from_multiple_with_options(text, options).map_err(without_excerpt).map_err(without_tag)
 }
 
 /// Declarations as one YAML text.
@@ -190,6 +205,15 @@ mod tests {
         {
             let error = parse(Path::new(file), text).unwrap_err();
             assert!(error.contains("line ") && !error.contains("pa55"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_yaml_takes_for_something_else_is_refused_without_being_shown() {
+        for value in ["", "#pa55", "&pa55", "!pa55", "!vault pa55"] {
+            let trees = parse(Path::new("a.yaml"), &format!("kind: secret\nname: a\nvalue: {value}\n"));
+            let error = trees.and_then(|mut trees| Document::new(trees.remove(0))).unwrap_err();
+            assert!(!error.contains("pa55"), "{error}");
         }
     }
 
