@@ -134,7 +134,7 @@ impl LogReader {
         loop {
             match tokio::time::timeout(patience, self.frames.recv()).await {
                 Ok(Some(frame)) => return frame,
-                Ok(None) => return LogFrame::End(Some("the connection to the node broke".into())),
+                Ok(None) => return LogFrame::End(Some(model::exec::NODE_LOST.into())),
                 Err(_) if self.expected.is_unopened() => {
                     return LogFrame::End(Some("the node does not answer".into()));
                 }

@@ -7,6 +7,7 @@ use model::{
     id::ClusterId,
     request::{ApiError, ErrorCode, Request, Response, ServiceView},
     service::{Release, ReleaseResult, RolloutState, TemplateVersion},
+    session::LogFrame,
     task::TaskState,
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -177,4 +178,13 @@ async fn a_service_that_goes_between_its_reading_and_its_removal_is_removed() {
     let site = Site::new();
     let manager = site.manager(Vec::new(), script).await;
     site.run(&manager, "service rm ispyb").await.check(0, &[]);
+}
+
+#[tokio::test]
+async fn a_log_that_breaks_off_is_an_error_although_another_one_is_whole() {
+    let site = Site::new();
+    let frames = vec![(0, LogFrame::End(None)), (1, LogFrame::End(Some(model::exec::NODE_LOST.into())))];
+    let plan = |_: &Request, _| Ok(Response::LogPlan(vec![source("ispyb.1", None), source("ispyb.2", None)]));
+    let manager = site.manager(frames, plan).await;
+    site.run(&manager, "logs ispyb").await.check(1, &["lines are missing"]);
 }

@@ -357,7 +357,9 @@ impl<'a> Follower<'a> {
                     self.warn_of_gap(of, "its node has dropped old lines");
                 }
                 LogFrame::End(why) => {
-                    if let Some(why) = why.as_ref().filter(|why| reading.is_news(why)) {
+                    // Nobody has asked for lines that are only kept in case of a failure.
+                    let is_told = |why: &&String| reading.is_news(why) && !self.printer.is_keeping();
+                    if let Some(why) = why.as_ref().filter(is_told) {
                         let LogSource { label, node, .. } = &*of;
                         output::warn(format!(
                             "logs of {label} on {node} are interrupted, trying again: {why}"

@@ -13,6 +13,7 @@ use std::{
 
 use model::{
     cron::Cron,
+    exec::NODE_LOST,
     request::{ErrorCode, LogSource, Request},
     session::{LogFrame, LogOptions, LogSearch},
 };
@@ -130,7 +131,7 @@ async fn once(
 ) -> Result<Code, Failure> {
     printer.add(&stream.plan);
     let mut open: BTreeSet<usize> = (0..stream.plan.len()).collect();
-    let (mut is_cut, mut is_any_whole) = (false, false);
+    let (mut is_cut, mut is_any_whole, mut has_lost_node) = (false, false, false);
     let broken = loop {
         let next = match deadline {
             Some(deadline) => tokio::time::timeout_at(deadline.into(), stream.next()).await,
@@ -162,6 +163,7 @@ async fn once(
                 if let Some(why) = why {
                     name_end(source, &why);
                     is_cut = true;
+                    has_lost_node |= why == NODE_LOST;
                 } else if source.missing.is_none() {
                     is_any_whole = true;
                 }
@@ -172,6 +174,7 @@ async fn once(
     match broken {
         None if is_cut && is_followed => Err(Failure::error("no node sends more")),
         None if is_cut && !is_any_whole => Err(Failure::error("none of the logs was read to its end")),
+        None if has_lost_node => Err(Failure::error("lines are missing: ask again")),
         None => Ok(Code::DONE),
         Some(why) => Err(Failure::error(format!("the connection broke: {why}"))),
     }
