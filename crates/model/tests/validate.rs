@@ -544,3 +544,14 @@ fn a_log_driver_names_no_socket_of_the_node_in_any_case() {
         });
     }
 }
+
+#[test]
+fn an_octal_mode_of_a_tmpfs_that_is_written_as_a_decimal_number_is_warned_of() {
+    let warnings = |mode| {
+        let source = MountSource::Tmpfs(model::container::Tmpfs { mode, ..Default::default() });
+        let mount = Mount { source, target: "/t".into(), read_only: false, cache: false, shared: false };
+        lint(|spec| spec.template.container.mounts.push(mount))
+    };
+    assert!(warnings(1777)[0].message.ends_with("write 1023"));
+    assert_eq!([0, 0o555, 0o1777, 0o2770, 700].map(|mode| warnings(mode).len()), [0, 0, 0, 0, 1]);
+}

@@ -1,7 +1,7 @@
 //! What is allowed and will hurt one night. A warning names the night.
 
 use crate::{
-    container::ContainerSpec,
+    container::{ContainerSpec, MountSource, Tmpfs},
     problems::{Problem, Problems},
     service::{ServiceSpec, UpdateOrder},
     text::{TEMPLATES, quote, split_tag},
@@ -19,6 +19,7 @@ pub fn lint_service(spec: &ServiceSpec) -> Vec<Problem> {
     stops(&mut problems, container);
     rabbitmq(&mut problems, container);
     templates(&mut problems, container);
+    tmpfs_modes(&mut problems, container);
     let order = spec.order();
     if spec.update.order == UpdateOrder::StartFirst && !order.start_first {
         problems.add("update.order", format!("the old replica is stopped first all the same: {}", order.why));
@@ -39,6 +40,20 @@ pub fn lint_service(spec: &ServiceSpec) -> Vec<Problem> {
         }
     }
     problems.0
+}
+
+/// A declaration has the mode as a plain number, and people write 1777.
+fn tmpfs_modes(problems: &mut Problems, container: &ContainerSpec) {
+    for (position, mount) in container.mounts.iter().enumerate() {
+        let MountSource::Tmpfs(Tmpfs { mode, .. }) = mount.source else { continue };
+        let is_odd = mode > 0o777 && mode & 0o700 != 0o700;
+        if let Some(meant) = u32::from_str_radix(&mode.to_string(), 8).ok().filter(|_| is_odd) {
+            problems.add(
+                format!("template.container.mounts[{position}].source.mode"),
+                format!("{mode} is read as a decimal number, which is mode {mode:o}; for mode {mode} write {meant}"),
+            );
+        }
+    }
 }
 
 /// What is still under way when the drain is over has the grace and no more.
