@@ -165,6 +165,13 @@ fn conflicts(store: &Store, one: &ServiceSpec, other: &ServiceSpec, of_all_nodes
     numbers
 }
 
+/// Why a way back to `earlier` would close a port until a freeze ends. It waits for nothing else.
+pub fn port_closed_by_return(store: &Store, service: &Service, earlier: &ServiceSpec) -> Option<String> {
+    let mut earlier = earlier.clone();
+    (earlier.update.pre_deploy, earlier.update.canary) = (None, None);
+    changes_mode_while_held(store, service, &earlier).map(|problem| problem.message)
+}
+
 /// A port of all nodes opens and closes at once, and one with `mode=host` with the replicas. While
 /// their release waits the number would be closed, or taken twice.
 fn changes_mode_while_held(store: &Store, old: &Service, new: &ServiceSpec) -> Option<Problem> {

@@ -59,7 +59,8 @@ pub use explain_jobs::waiting_cron;
 pub use fetches::{Fetch, Fetches};
 pub use home::{excluded as excludes_home, stopped_for_move};
 pub use host_ports::{
-    clashes as host_port_clashes_with, host_port_clashes, port_of_way_back, ports_meeting_on,
+    clashes as host_port_clashes_with, host_port_clashes, port_closed_by_return, port_of_way_back,
+    ports_meeting_on,
 };
 pub use liveness::Liveness;
 pub use loads::migrates;

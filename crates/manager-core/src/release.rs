@@ -152,7 +152,15 @@ impl Manager {
         let goes_on = (to.is_none() && note.despite_freeze.is_some())
             && service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
         let two_writers = control::two_writers_on_return(&self.store, service, to);
-        if let Some(why) = two_writers.or_else(|| self.outdated_since(service, to)).filter(|_| !goes_on) {
+        let closed = || {
+            let waits = note.despite_freeze.is_none() && service.is_rolled_out();
+            let earlier = self.store.way_back(id, to).filter(|_| waits)?;
+            Some(
+                control::port_closed_by_return(&self.store, service, &earlier)? + "; or say --despite-freeze",
+            )
+        };
+        let why = two_writers.or_else(|| self.outdated_since(service, to)).or_else(closed);
+        if let Some(why) = why.filter(|_| !goes_on) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
         let paused = service

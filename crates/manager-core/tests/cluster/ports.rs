@@ -8,12 +8,13 @@ use model::{
     command::{Command, Entry},
     container::{Mount, MountSource, PortSpec, Protocol},
     cron::CronSpec,
+    freeze::{FreezeSpec, Window},
     id::ServiceId,
     job::JobPolicy,
     policy::{Grants, PolicySpec},
     request::{ErrorCode, NodeChange, Request, Response},
     route::IngressPort,
-    service::ServiceSpec,
+    service::{ReleaseNote, ServiceSpec},
 };
 
 use crate::world::{ONE, World, admin, spec, told};
@@ -126,6 +127,21 @@ fn a_port_does_not_change_its_mode_in_a_release_that_waits() {
     assert!(text.contains("port 9100 changes its mode"), "{text}");
     on_its_node.update.canary = None;
     update(&on_its_node).expect("nothing holds it");
+
+    world.until("it is done", |world| {
+        world.store(ONE).resolve_service("web").is_ok_and(|it| it.is_rolled_out())
+    });
+    let from = world.store(ONE).time();
+    let windows = vec![Window { from, until: from + Duration::from_secs(3_600) }];
+    let freeze = FreezeSpec { name: "beam".into(), reason: "users".into(), windows, ..FreezeSpec::default() };
+    world.admin(Request::put(Object::Freeze(freeze)));
+    let back = |despite_freeze| {
+        let note = Box::new(ReleaseNote { despite_freeze, ..ReleaseNote::default() });
+        Request::ReturnTo { service: "web".into(), release: None, note }
+    };
+    let text = told(&world.insist(admin(), back(None)).expect_err("it would be closed for an hour"));
+    assert!(text.contains("port 9100 changes its mode"), "{text}");
+    world.admin(back(Some("it is broken".into())));
 }
 
 #[test]
