@@ -13,6 +13,7 @@ use std::{
 use model::{
     container::{ContainerSpec, PullPolicy},
     id::{NodeId, TaskId},
+    job::JobState,
     node::{NodeClass, NodeState},
     registry::{ImageName, tells_registry},
     request::ServiceView,
@@ -195,6 +196,17 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     let serves_nowhere = ours.is_none()
         && mains.iter().all(|task| task.is_some_and(is_missed))
         && !mains.iter().flatten().all(|task| off().any(|node| Some(node.id) == task.node));
+    // A replica without a place holds no release up, and so no pipeline that has brought it.
+    let fits_nowhere = |task: &Task| {
+        task.is_active()
+            && task.node.is_none()
+            && task.pending.as_ref().is_some_and(|it| !it.filters.is_empty())
+    };
+    let runs_it = |task: &&Task| {
+        task.observed.is_healthy() && service.is_current(task.template) && !is_unheard(view, task)
+    };
+    let has_passed_over =
+        (expected.release && service.is_rolled_out()) && mains.iter().flatten().any(runs_it);
     for (slot, task) in wanted.into_iter().zip(mains) {
         main_tasks.extend(task.map(|task| task.id));
         // With start-first, the old replica stays beside a successor that has failed.
@@ -209,6 +221,7 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         let standing = match task {
             Some(task) if service.spec.mode == Mode::Global && is_away(task, nodes) => Standing::Done,
             Some(_) if kept.is_some() => Standing::Failed,
+            Some(task) if has_passed_over && fits_nowhere(task) => Standing::Done,
             Some(task) if !serves_nowhere => standing(task, service, old),
             _ => Standing::Working,
         };
@@ -275,6 +288,12 @@ fn verdict(
     no_leftovers: bool,
     nodes: &Nodes,
 ) -> Verdict {
+    // Its tasks do not show it where its deadline or a drain has ended them.
+    if let Some(job) = view.service.job.as_ref().filter(|job| job.state == JobState::Failed)
+        && !slots.contains(&Standing::Failed)
+    {
+        return Verdict::Failed(format!("job {} has failed: {}", view.service.spec.name, job.message));
+    }
     let made = expected.made.and_then(|number| view.service.release(number));
     let is_rescaled =
         expected.replicas.is_some_and(|count| view.service.spec.mode != Mode::Replicated(count));
@@ -387,7 +406,12 @@ fn waits_for_a_person(rollout: &Rollout) -> bool {
 
 fn release_line(service: &Service, rollout: &Rollout) -> Line {
     let label = format!("{} release {}", service.spec.name, rollout.target.0);
-    let mut text = event::rollout(rollout.state).to_owned();
+    let mut text = match rollout.holding() {
+        Some(canary) if rollout.state == RolloutState::AwaitingPromotion && !waits_for_a_person(rollout) => {
+            format!("watching its canaries for {}", crate::value::duration_text(canary.soak))
+        }
+        _ => event::rollout(rollout.state).to_owned(),
+    };
     if let Some(canary) = rollout.holding().filter(|_| rollout.state.is_under_way()) {
         text.push_str(&format!(", {} first", canary.replicas));
     }
@@ -517,9 +541,10 @@ fn failure(view: &ServiceView, rollout: &Rollout, nodes: &Nodes) -> String {
     } else {
         format!("rollout {}: {}", event::rollout(rollout.state), rollout.message)
     }];
-    // After a way back the tasks to blame are those of the release that was left.
+    // After a way back the tasks to blame are those of the release that was left. That is not
+    // `from` where its hook has failed.
     let blamed = match rollout.state {
-        RolloutState::RolledBack => rollout.from,
+        RolloutState::RolledBack => rollout.target.0.checked_sub(1).map(TemplateVersion),
         _ => Some(rollout.target),
     };
     lines.extend(failures(view, blamed, nodes));

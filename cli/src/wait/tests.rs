@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use model::{
     container::{Mount, MountSource},
     id::{Generation, NodeId, ServiceId, TaskId},
+    job::{JobPolicy, JobState, JobStatus},
     node::{NodeClass, NodeState},
     request::{PreviewedMove, ServiceView, TaskNode, TaskRow},
     service::{
@@ -230,6 +231,18 @@ fn a_failed_rollout_names_the_task_and_its_exit() {
         assert!(why.contains(part), "{part} in {why}");
     }
     assert!(why.ends_with("orchctl service rollback ispyb"), "{why}");
+}
+
+#[test]
+fn a_hook_that_has_failed_is_named_and_no_replica_of_the_release_before() {
+    // No replica ever had release 2, so the way back says that it comes from 1.
+    let (target, from) = (TemplateVersion(3), Some(TemplateVersion(1)));
+    let back = Rollout { target, from, ..rollout(RolloutState::RolledBack) };
+    let hook = Task { slot: Slot::HOOK, ..task(2, 1, 2, TaskState::Failed) };
+    let tasks = vec![task(1, 1, 1, TaskState::Failed), hook];
+    let verdict = verdict(Service { rollout: Some(back), template: target, ..service(1) }, tasks);
+    let Verdict::RolledBack(why) = verdict else { panic!("{verdict:?}") };
+    assert!(why.contains("ispyb.hook") && !why.contains("ispyb.1"), "{why}");
 }
 
 #[test]
@@ -536,4 +549,39 @@ fn a_removal_names_the_volume_for_which_a_replica_waits_since_its_node_was_remov
     assert_eq!(named(&view), "rows");
     view.tasks[1].node = Some(NodeId(2));
     assert_eq!(named(&view), "", "it has another home");
+}
+
+#[test]
+fn a_wait_that_has_lost_the_managers_is_no_failure_of_the_job() {
+    use super::{Code, Failure, NO_MANAGER};
+    let lost = super::cut_off(Failure::error(format!("{NO_MANAGER} \"site\" can be reached")), "job seed");
+    assert!(lost.code == Code::DEADLINE && lost.message.ends_with("job seed goes on"), "{lost}");
+    assert_eq!(super::cut_off(Failure::error("job seed was removed"), "job seed").code, Code::ERROR);
+}
+
+#[test]
+fn a_job_that_has_failed_is_not_waited_for_although_its_task_was_only_stopped() {
+    let mut job = JobStatus::begin(&JobPolicy::default(), ClusterTime(0), None);
+    (job.state, job.message) = (JobState::Failed, "its time is over".into());
+    let said = verdict(Service { job: Some(job), ..service(1) }, Vec::new());
+    assert!(matches!(&said, Verdict::Failed(why) if why.ends_with("its time is over")), "{said:?}");
+}
+
+#[test]
+fn a_deployment_that_is_done_does_not_wait_for_a_replica_that_has_no_place() {
+    let filters = vec![FilterCount { filter: "host port".into(), nodes: 1 }];
+    let pending = Some(PendingReason { filters, ..PendingReason::default() }.into());
+    let homeless = Task { node: None, pending, ..task(2, 2, 1, TaskState::Pending) };
+    let judge = |state, release, first: Task| {
+        let service = Service { rollout: Some(rollout(state)), ..service(2) };
+        let homeless = Task { template: service.template, ..homeless.clone() };
+        judged(service, vec![first, homeless], &Expected { release, ..Expected::default() }).verdict
+    };
+    assert_eq!(judge(RolloutState::Done, true, running(1, 1)), Verdict::Converged);
+    assert_eq!(judge(RolloutState::Updating, true, running(1, 1)), Verdict::Working);
+    assert_eq!(judge(RolloutState::Done, false, running(1, 1)), Verdict::Working, "it may be a scale-up");
+    let old = Task { template: TemplateVersion(0), ..running(1, 1) };
+    assert_eq!(judge(RolloutState::Done, true, old), Verdict::Working, "it was passed over too");
+    let none = Task { id: TaskId(1), slot: Slot::Replica(1), ..homeless.clone() };
+    assert_eq!(judge(RolloutState::Done, true, none), Verdict::Working, "nothing runs it");
 }

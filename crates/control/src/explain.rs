@@ -327,6 +327,9 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         let successor = others.find(|other| other.is_active()).and_then(|other| other.node);
         let given_up = service.job.as_ref().and_then(|_| job::given_up_at(store, task, store.time()));
         return Some(match service.spec.mode {
+            _ if task.slot == Slot::HOOK => {
+                format!("is on {node}; nobody knows how far it came, so it does not begin elsewhere")
+            }
             Mode::Global => format!("waits for {node}"),
             Mode::Replicated(_) if let Some(at) = given_up => {
                 format!("is on {node}; it is given up in {} s", at.since(store.time()).as_secs())
@@ -456,7 +459,11 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     lines.extend(lost_data(store, service));
     lines.extend(traffic(store, service));
     let newest = store.tasks_of_service(service.id).filter(|task| {
-        task.observed.state.is_terminal() && !matches!(task.observed.state, TaskState::Stopped)
+        // It would be read as the end of the newest release's migration.
+        let is_earlier_hook = task.slot == Slot::HOOK
+            && task.template != service.template
+            && task.observed.state == TaskState::Completed;
+        task.observed.state.is_terminal() && task.observed.state != TaskState::Stopped && !is_earlier_hook
     });
     if let Some(last) = newest.max_by_key(|task| (task.since, task.id)) {
         let slot = slot_name(store, last.slot);
