@@ -245,10 +245,10 @@ pub(crate) fn stops_within(template: &TaskTemplate) -> Duration {
 /// the same ones, and a lost canary comes back as one.
 fn is_canary(pass: &Pass<'_>, service: &Service, policy: &CanaryPolicy, slot: Slot) -> bool {
     let mut known = pass.canaries.borrow_mut();
-    known.entry(service.id).or_insert_with(|| canaries(pass.store, service, policy)).contains(&slot)
+    known.entry(service.id).or_insert_with(|| canaries(pass.store, service, policy, pass.now)).contains(&slot)
 }
 
-fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet<Slot> {
+fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy, now: ClusterTime) -> BTreeSet<Slot> {
     let tasks = |slot| store.tasks_of_slot(service.id, slot);
     let newest = |slot| tasks(slot).max_by_key(|task| (task.created, task.id));
     let of_node = |node: &Node| {
@@ -280,12 +280,22 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet
     let from = service.rollout.as_ref().and_then(|rollout| rollout.from).unwrap_or(service.template);
     let was_one =
         |slot| newest(slot).is_some_and(|task| task.template > from && !is_on_lost_node(store, task));
+    let some = policy.replicas.some_of(u32::try_from(slots.len()).unwrap_or(u32::MAX));
+    // The last replicas that serve do not take the risk for one that has no place.
+    let placed = slots.iter().filter(|(.., slot)| !newest(*slot).is_some_and(fits_nowhere)).count();
+    let has_spare = placed > some.max(service.spec.update.parallelism) as usize;
+    // The release would fail there untried, or wait for days.
+    let is_out_of_reach = |slot| {
+        let is_frozen = |node| !service.overrides_freezes() && store.freeze_of(node, now).is_some();
+        let mut old = tasks(slot).filter(|task| task.is_active() && task.template != service.template);
+        old.any(|task| (has_spare && fits_nowhere(task)) || task.node.is_some_and(is_frozen))
+    };
     slots.sort_by_cached_key(|&(never_had_room, has_one, slot)| {
         let was_rejected =
             was_one(slot) && newest(slot).is_some_and(|task| task.template == service.template);
-        (never_had_room, !has_one, !was_rejected, !(sick_first && is_sick(slot)), !was_one(slot), slot)
+        let is_due = (!was_rejected, !(sick_first && is_sick(slot)), !was_one(slot));
+        (never_had_room, !has_one, is_due, !has_one && is_out_of_reach(slot), slot)
     });
-    let some = policy.replicas.some_of(u32::try_from(slots.len()).unwrap_or(u32::MAX));
     slots.into_iter().take(some as usize).map(|(.., slot)| slot).collect()
 }
 
