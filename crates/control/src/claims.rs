@@ -402,7 +402,7 @@ pub(crate) fn lasts_until(service: &Service, task: &Task) -> Option<ClusterTime>
 }
 
 /// Whether it takes what a job and a replica may both want. Jobs publish no ports.
-fn reserves(template: &TaskTemplate) -> bool {
+pub(crate) fn reserves(template: &TaskTemplate) -> bool {
     let container = &template.container;
     (container.resources.memory_reserve > 0 || container.resources.cpu_reserve_millis > 0)
         || !container.counted.is_empty()

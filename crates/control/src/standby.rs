@@ -208,11 +208,12 @@ pub(crate) fn make_room(
     }
     let nodes = candidates(pass.nodes, template);
     let store = pass.store;
-    let has_its_port = |task: &Task| {
+    let is_in_the_way = |task: &Task| {
         let own = store.service(task.service).and_then(|service| service.template_of(task.template));
-        own.is_some_and(|own| host_ports(own).iter().any(|port| ports.contains(port)))
+        (is_short && own.is_some_and(|own| crate::claims::reserves(own)))
+            || (has_maximum && task.service == of)
+            || own.is_some_and(|own| host_ports(own).iter().any(|port| ports.contains(port)))
     };
-    let is_in_the_way = |task: &Task| is_short || (has_maximum && task.service == of) || has_its_port(task);
     let mut would_fit = BTreeMap::new();
     for ((service, slot), node) in pass.soft.standby.clone() {
         let is_candidate = want.only.is_none_or(|only| only == node)

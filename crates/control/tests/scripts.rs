@@ -567,6 +567,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "image" => spec.template.container.image = value.into(),
         "cpu" => resources.cpu_reserve_millis = value.parse().expect(at),
         "memory" => resources.memory_reserve = value.parse().expect(at),
+        "limit" => resources.memory_limit = value.parse().expect(at),
         "shm" => spec.template.container.runtime.shm_size = value.parse().expect(at),
         "redirect" => {
             let http = HttpPort { redirect_https: Some(443), ..HttpPort::default() };
