@@ -17,7 +17,9 @@ use model::{
     audit::About,
     command::Command,
     id::UserId,
-    login::{LogIn, LogInRequest, LoginMethod, LoginMethodSpec, LoginOffer, Password, Proof, user_name},
+    login::{
+        LogIn, LogInRequest, LoginMethod, LoginMethodSpec, LoginOffer, Password, Proof, Provider, user_name,
+    },
     request::{ApiError, ErrorCode, LoginMethodView, RegistrySaid, Request, Waiting},
     time::{ClusterTime, Instant},
 };
@@ -261,7 +263,14 @@ impl Manager {
             }),
             Proof::IdToken(_) => None,
         };
-        if let Some(Err(left)) = name.as_ref().map(|name| lead.logins.try_name(name, now)) {
+        if let Some(tried) = &name
+            && let Err(left) = lead.logins.try_name(tried, now)
+        {
+            // Tries that nobody has judged yet may all be right.
+            if lead.logins.open.values().flat_map(|open| &open.name).any(|other| other.name == tried.name) {
+                let message = "other logins of this name are under way; ask again";
+                return Err(ApiError::new(ErrorCode::Unavailable, message));
+            }
             let message = format!(
                 "too many logins of this name failed: nobody is asked about it for another {} s",
                 left.as_secs().max(1)
@@ -351,18 +360,33 @@ impl Manager {
         })?;
         let is_same = |declared: &&LoginMethod| declared.set == set || planted::is(Bug::StaleLogin);
         let declared = self.store.login_method(method).filter(is_same);
-        let roles = declared.map(|declared| declared.spec.roles_of(&groups)).ok_or_else(|| {
+        let declared = declared.ok_or_else(|| {
             let message =
                 format!("login method \"{method}\" was declared anew or removed just now: log in again");
             ApiError::new(ErrorCode::Conflict, message)
         })?;
-        if roles.is_empty() {
-            // The roles of an earlier login end too. A disabled user has none, and stays disabled.
-            let is_it = |origin: &UserOrigin| origin.method == method && origin.subject == subject;
-            let known = self.store.users().iter().find(|user| user.origin.as_ref().is_some_and(is_it));
-            if let Some(id) = known.filter(|user| !user.disabled).map(|user| user.id) {
-                self.propose_own(Command::RemoveUser { id }, Purpose::Nobody);
+        let roles = declared.spec.roles_of(&groups);
+        let is_directory = matches!(declared.spec.provider, Provider::Ldap(_));
+        let mut outdated = Vec::new();
+        for user in self.store.users() {
+            let Some(origin) = user.origin.as_ref().filter(|origin| origin.method == method) else {
+                continue;
+            };
+            let is_it = origin.subject == subject;
+            // A name means one entry of a directory: the earlier one has moved, or lost the name.
+            let has_moved = is_directory && !is_it && user.spec.name == name;
+            if user.disabled && has_moved && !roles.is_empty() {
+                self.store.known_user(user.id, &name)?;
             }
+            // The roles of an earlier login end too. A disabled user has none, and stays disabled.
+            if !user.disabled && (has_moved || (is_it && roles.is_empty())) {
+                outdated.push(user.id);
+            }
+        }
+        for id in outdated {
+            self.propose_own(Command::RemoveUser { id }, Purpose::Nobody);
+        }
+        if roles.is_empty() {
             let none = if groups.is_empty() { " (it names no group at all)" } else { "" };
             let message = format!(
                 "{name} is known there, but none of its groups has a role in this cluster{none}: ask an admin of the cluster"

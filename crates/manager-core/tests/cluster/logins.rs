@@ -106,6 +106,41 @@ fn a_login_without_any_role_ends_the_roles_of_the_one_before_and_nobodys_being_d
 }
 
 #[test]
+fn an_entry_that_moves_in_the_directory_leaves_no_user_behind_and_stays_disabled() {
+    let mut world = world();
+    log_in(&mut world, "root", "toor").expect("let in");
+    log_in(&mut world, "ann", "nna").expect("let in");
+    let before = world.store(ONE).resolve_user("ldap:ann").expect("known").identity();
+    world.directory =
+        Some(|question| directory(question).map(|it| Proven { subject: it.subject + ",ou=mx", ..it }));
+    log_in(&mut world, "ann", "nna").expect("let in from her new place");
+    assert!(world.insist(before, Request::ListServices).is_err(), "it may have been somebody else");
+
+    let change = UserChange { disabled: Some(true), ..UserChange::default() };
+    world.admin(Request::UpdateUser { user: "ldap:ann".into(), change });
+    world.directory = Some(directory);
+    let refusal = world.insist(Identity::Anonymous, asked("ann", "nna")).expect_err("kept out");
+    assert!(refusal.message.contains("is disabled"), "{refusal}");
+
+    world.directory = Some(|question| {
+        directory(question).map(|it| Proven { subject: it.subject + ",ou=left", groups: Vec::new(), ..it })
+    });
+    assert_eq!(log_in(&mut world, "root", "toor"), Err(ErrorCode::Denied));
+    world.until("root is no admin any more", |world| roles(world, "ldap:root").is_empty());
+}
+
+#[test]
+fn logins_that_wait_for_a_slow_directory_are_no_failures() {
+    let mut world = world();
+    world.directory = None;
+    let handles = [1, 2, 3, 4].map(|id| world.ask(ONE, Identity::Anonymous, Some(id), asked("ann", "nna")));
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(world.proofs.len(), 3, "they may all be wrong");
+    let refusal = world.answer(handles[3]).and_then(|answer| answer.as_ref().err()).expect("refused");
+    assert_eq!(refusal.code, ErrorCode::Unavailable, "clients ask again: {refusal}");
+}
+
+#[test]
 fn somebody_who_is_not_logged_in_can_be_kept_out_and_let_in_again() {
     let mut world = world();
     let set = |user: &str, disabled| {
