@@ -32,7 +32,7 @@ pub async fn read(
     _: Params<Nothing>,
 ) -> Answered {
     let Some(caller) = caller.ok().filter(|caller| caller.identity() != Identity::Anonymous) else {
-        let offers: Vec<LoginOffer> = arrival.ask(Question::ListLogins).await?.try_into()?;
+        let offers: Vec<LoginOffer> = arrival.see(Question::ListLogins, true).await?.response.try_into()?;
         let methods = offers.iter().map(|offer| {
             let takes = match offer.kind {
                 OfferKind::Password => "password",
@@ -93,7 +93,8 @@ pub async fn open(
             let (certificate, key) = session::read(&certificate)
                 .zip(session::read(key.reveal()))
                 .ok_or_else(|| invalid(expected))?;
-            arrival.with_certificate(&certificate, &key).await?.ask(Question::Whoami).await?;
+            // The dashboard is needed most while nobody leads.
+            arrival.with_certificate(&certificate, &key).await?.see(Question::Whoami, true).await?;
             (certificate, key)
         }
         LogIn::IdToken { id_token, binding } => {

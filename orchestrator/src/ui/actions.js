@@ -82,6 +82,8 @@ async function confirm(action) {
       if (isOpen()) close();
       // Replicas change afterwards, and a freeze may hold that back for days.
       say(`Accepted: ${action.line}`);
+      // No event tells of users or freezes.
+      dispatchEvent(new Event("accepted"));
     } catch (error) {
       isSent = false;
       // Without an answer it may have been done, and pressing again must not do it twice.

@@ -225,6 +225,8 @@ async function takeOver() {
   }
 }
 
+addEventListener("accepted", () => look());
+
 // All tabs have one login, and another has changed it.
 addEventListener("storage", () => location.reload());
 

@@ -558,6 +558,13 @@ fn a_browsers_login_counts_at_every_manager_with_both_of_its_halves_until_its_us
 
     cluster.ctl().ok(&["user", "update", "ann", "--disable"]).expect("disabled");
     assert_eq!([0, 1, 2].map(|manager| list(manager, &both) >= 400), [true; 3]);
+
+    cluster.ctl().ok(&["user", "update", "ann", "--enable"]).expect("enabled");
+    cluster.ask("it to be known", PATIENCE, || (list(0, &both) == 200).then_some(())).expect("it is");
+    (1..3).for_each(|manager| cluster.manager(manager).kill().expect("killed"));
+    let opened = ask(0, (Method::POST, "/session"), &[], json!({ "certificate": certificate, "key": key }));
+    let offered = ask(0, (Method::GET, "/session"), &[], Value::Null);
+    assert_eq!([opened, offered].map(|it| it.status().as_u16()), [200; 2], "it opens while nobody leads");
 }
 
 #[test]
