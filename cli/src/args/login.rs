@@ -34,7 +34,7 @@ pub struct Login {
     /// The certificate of the cluster's authority (PEM)
     #[arg(long, value_name = "FILE", requires = "manager", conflicts_with = "ca_fingerprint")]
     pub ca: Option<PathBuf>,
-    /// Replace a context whose certificate did not come by a login
+    /// Replace a context whose certificate did not come by a login, or is of another cluster
     #[arg(long, short)]
     pub force: bool,
 }

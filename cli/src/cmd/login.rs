@@ -59,6 +59,12 @@ pub async fn run(session: &Session, flags: Login) -> Result<Code, Failure> {
     let Response::Joined { certificate, authority, cluster, managers, .. } = answer else {
         return Err(unexpected());
     };
+    let known = contexts.get(&name).ok().and_then(|known| known.cluster.as_ref());
+    if known.is_some_and(|known| *known != cluster.to_string()) && !flags.force {
+        return Err(Failure::invalid(format!(
+            "context \"{name}\" is of another cluster: orchctl login OTHERNAME --manager …, or --force"
+        )));
+    }
     let mut managers: Vec<String> = managers.into_iter().map(|manager| manager.address).collect();
     // A load balancer or a tunnel may be the only way from here.
     let typed = Some(client.address().to_owned()).filter(|typed| !managers.contains(typed));
@@ -82,13 +88,13 @@ pub async fn run(session: &Session, flags: Login) -> Result<Code, Failure> {
     }
     let until = until(&context)?;
     // What was read above is as old as the prompt, or the wait for the browser.
-    Contexts::change(&session.config, |contexts| {
+    let current = Contexts::change(&session.config, |contexts| {
         contexts.put(context);
-        if contexts.current.is_none() {
-            contexts.current = Some(name.clone());
-        }
-        Ok(())
+        Ok(contexts.current.get_or_insert_with(|| name.clone()).clone())
     })?;
+    if *session.global.context.as_ref().unwrap_or(&current) != name {
+        output::note(format!("logged in as context {name}, which is not in use: orchctl context use {name}"));
+    }
     let document = serde_json::json!({
         "context": name, "identity": me.identity, "roles": me.roles, "valid_until": until,
     });

@@ -61,13 +61,16 @@ impl Site {
         self.cluster.ctl().with_config(PathBuf::from(self.path(&format!("{name}.toml"))))
     }
 
-    /// Somebody at a machine that knows nothing of the cluster but what an admin told.
-    fn log_in(&self, user: &str, password: &str) -> (Ctl, Said) {
-        let own = self.nobody(user);
+    fn fingerprint(&self) -> String {
         let inspected = self.cluster.ctl().ok(&["login-method", "inspect", "ldap"]).expect("shown");
         let hint =
             inspected.lines().find(|line| line.contains("--ca-fingerprint")).expect("how people log in");
-        let fingerprint = hint.rsplit(' ').next().expect("a fingerprint");
+        hint.rsplit(' ').next().expect("a fingerprint").to_owned()
+    }
+
+    /// Somebody at a machine that knows nothing of the cluster but what an admin told.
+    fn log_in(&self, user: &str, password: &str) -> (Ctl, Said) {
+        let (own, fingerprint) = (self.nobody(user), &self.fingerprint());
         // Its port with a leading zero: an address that the manager does not know, as a tunnel's.
         let (manager, user) = (self.cluster.address(0).replace(':', ":0"), user.to_owned());
         let words = [
@@ -206,6 +209,24 @@ fn whoever_is_not_let_in_learns_nothing_and_no_secret_is_written_down_anywhere()
     }
     let found = files::holding(site.cluster.manager(0).dir(), CANARY);
     assert!(found.is_empty(), "a password is in {found:?}");
+}
+
+#[test]
+fn a_login_to_a_second_cluster_replaces_no_context_and_says_which_is_in_use() {
+    if !can_run("login_two_clusters", &[Need::Directory]) {
+        return;
+    }
+    let (first, second) = (Site::open(1), Site::open(1));
+    let ann = first.let_in("ann", CANARY);
+    let (manager, fingerprint) = (second.cluster.address(0), second.fingerprint());
+    let log_in = |name: &[&str]| {
+        let place = ["--manager", &manager, "--ca-fingerprint", &fingerprint];
+        ann.say_to(&[&["login"], name, &place, &["--user", "ann", "--password-stdin"]].concat(), CANARY)
+    };
+    let said = log_in(&[]);
+    assert!(said.code != 0 && said.err.contains("is of another cluster"), "{said:?}");
+    let said = log_in(&["test"]);
+    assert!(said.code == 0 && said.err.contains("orchctl context use test"), "{said:?}");
 }
 
 #[test]
