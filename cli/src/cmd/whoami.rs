@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    access::{Right, Verdict, Whoami},
+    access::{Right, Verb, Verdict, Whoami},
+    deployer::{DeployTokenSpec, DeployVerb},
     id::ClusterId,
     request::{Request, Response},
     time::{ClusterTime, WallTime},
@@ -63,15 +64,36 @@ pub async fn can_i(session: &Session, question: CanI) -> Result<Code, Failure> {
     let client = session.client()?;
     let Some(verb) = question.verb.filter(|_| !question.list) else {
         let me = ask(&client).await?;
-        session.print(&me.rights, || users::rights(&me.rights).to_string());
+        match &me.grant {
+            Some((grant, _)) => session.print(grant, || format!("the token allows {grant}")),
+            None => session.print(&me.rights, || users::rights(&me.rights).to_string()),
+        }
         return Ok(Code::DONE);
     };
-    let request = Request::CanI { verb, object: question.object };
-    let verdict: Verdict = client.ask(request).await?;
+    let grant = if client.is_bearer() { ask(&client).await?.grant } else { None };
+    let verdict = match &grant {
+        Some((grant, _)) => granted(grant, verb, question.object.as_deref()),
+        None => client.ask(Request::CanI { verb, object: question.object }).await?,
+    };
     let Verdict { allowed, reason } = &verdict;
     let word = if *allowed { "yes" } else { "no" };
     session.print(&verdict, || format!("{word}: {reason}"));
     Ok(if *allowed { Code::DONE } else { Code::DENIED })
+}
+
+/// The answer for the bearer of a deploy token, who has no roles that managers could be asked
+/// about.
+fn granted(grant: &DeployTokenSpec, verb: Verb, object: Option<&str>) -> Verdict {
+    let needed = match verb {
+        Verb::Read => Some(DeployVerb::Status),
+        Verb::Logs => Some(DeployVerb::Logs),
+        Verb::Deploy => Some(DeployVerb::Deploy),
+        Verb::Rollback => Some(DeployVerb::Rollback),
+        _ => None,
+    };
+    let is_own = object.is_none_or(|service| service == grant.service);
+    let allowed = is_own && needed.is_some_and(|needed| grant.allow.contains(&needed));
+    Verdict { allowed, reason: format!("the token allows {grant}") }
 }
 
 /// `context renew`: a new key with a new certificate in place of the one that is still valid.

@@ -136,6 +136,11 @@ fn refusal_says_what_the_token_allows_and_whom_to_ask() {
     for part in ["\"ci\"", "deploy,status,logs", "\"ispyb\"", REPOSITORY, "administrator"] {
         refused(&said, part);
     }
+    let can = |words: &str| door.say(&token, &words.split(' ').collect::<Vec<_>>());
+    let asked =
+        ["can-i deploy ispyb", "can-i logs", "can-i deploy shop", "can-i rollback ispyb", "can-i scale"];
+    assert_eq!(asked.map(|words| can(words).code), [0, 0, DENIED, DENIED, DENIED]);
+    assert!(can("can-i --list").out.contains("deploy,status,logs of service"));
 }
 
 #[test]
