@@ -13,7 +13,7 @@ use model::{
     identity::{Identity, Role},
     job::JobStatus,
     policy::{Policy, Quota, Refusal, Verb, admit, docker_roles, host, ports::OwnPorts, quota, review},
-    service::{Mode, Service, ServiceSpec, TemplateVersion},
+    service::{CanaryPolicy, Mode, Promotion, RolloutState, Service, ServiceSpec, TemplateVersion},
 };
 
 use crate::Store;
@@ -25,6 +25,8 @@ pub struct Counted<'a> {
     /// Of a cron's job, which is counted under the cron's name.
     run: Option<ServiceId>,
     spec: Cow<'a, ServiceSpec>,
+    /// What it counts as besides, while its release waits for a person.
+    held: Option<ServiceSpec>,
 }
 
 impl Counted<'_> {
@@ -227,14 +229,25 @@ impl Store {
         let policies: Vec<Policy> = self.policies().iter().filter(is_concerned).cloned().collect();
         let mut stored = self.counted_by_quotas();
         stored.retain(|it| policies.iter().any(|policy| policy.spec.services.covers(&it.spec)));
-        let mut others: BTreeMap<_, _> = stored.iter().map(|it| (it.key(), &*it.spec)).collect();
+        let mut others: BTreeMap<_, _> = stored.iter().map(|it| (it.key(), it)).collect();
         for newer in proposed {
-            others.insert(newer.key(), &newer.spec);
+            others.insert(newer.key(), newer);
         }
-        let changes: Vec<quota::Change<'_>> =
-            brought.iter().map(|it| (others.remove(&it.key()), &*it.spec)).collect();
-        let others: Vec<&ServiceSpec> = others.into_values().collect();
-        let found = quota::judge(&policies, &changes, &others, self.nodes.len() as u64);
+        let changes: Vec<_> = brought.iter().map(|it| (others.remove(&it.key()), it)).collect();
+        let judge = |spec: for<'s> fn(&'s Counted<'_>) -> &'s ServiceSpec| {
+            let changes: Vec<_> = changes.iter().map(|(old, new)| (old.map(spec), spec(new))).collect();
+            let others: Vec<_> = others.values().map(|it| spec(it)).collect();
+            quota::judge(&policies, &changes, &others, self.nodes.len() as u64)
+        };
+        // Both, since what is there may stay: a pause alone would make room for a larger
+        // declaration.
+        let mut found = judge(|it| &it.spec);
+        let held = brought.iter().chain(others.values().copied()).find_map(|it| it.held.as_ref());
+        if let Some(held) = held.filter(|_| found.is_empty()) {
+            found = judge(|it| it.held.as_ref().unwrap_or(&it.spec));
+            let hint = format!("; replicas of {} that its release has not replaced count too", held.name);
+            found.iter_mut().for_each(|breach| breach.message.push_str(&hint));
+        }
         if found.is_empty() {
             return Ok(());
         }
@@ -257,11 +270,41 @@ impl Store {
             _ => self.declaration(command).map(|(.., new)| new.into_owned()).into_iter().collect(),
         };
         let is_cron = matches!(command, Command::SetCron { .. });
-        let counted = |spec: ServiceSpec| {
-            let spec = if is_cron { spec } else { self.after_move(&spec).unwrap_or(spec) };
-            Counted { is_cron, run: None, spec: Cow::Owned(spec) }
+        let canary = match command {
+            Command::UpdateService { spec, note, .. } => note.canary.as_ref().or(spec.update.canary.as_ref()),
+            _ => None,
+        };
+        let counted = |spec| match is_cron {
+            true => Counted { is_cron, run: None, spec: Cow::Owned(spec), held: None },
+            false => self.counted_service(Cow::Owned(spec), canary),
         };
         specs.into_iter().map(counted).collect()
+    }
+
+    /// `canary`: of the release that this declaration makes, if it makes one.
+    fn counted_service<'a>(&self, spec: Cow<'a, ServiceSpec>, canary: Option<&CanaryPolicy>) -> Counted<'a> {
+        let spec = self.after_move(&spec).map_or(spec, Cow::Owned);
+        Counted { is_cron: false, run: None, held: self.while_held(&spec, canary), spec }
+    }
+
+    /// The declaration of a service whose release waits for a person, or would, with replicas as
+    /// large as the largest that it has: those stay for as long as the person likes.
+    fn while_held(&self, spec: &ServiceSpec, canary: Option<&CanaryPolicy>) -> Option<ServiceSpec> {
+        let service = self.service_by_name(&spec.name)?;
+        let is_manual = |canary: &CanaryPolicy| canary.promotion == Promotion::Manual;
+        let is_held = match spec.template == service.spec.template {
+            true => service.rollout.as_ref().is_some_and(|rollout| {
+                rollout.state == RolloutState::Paused
+                    || (rollout.is_held() && rollout.holding().is_some_and(is_manual))
+            }),
+            false => canary.is_some_and(is_manual),
+        };
+        if !is_held {
+            return None;
+        }
+        let running = self.tasks_of_service(service.id).filter(|task| task.desired.has_container());
+        let templates = running.filter_map(|task| service.template_of(task.template));
+        quota::with_largest(spec, templates.map(|template| &template.container))
     }
 
     /// The declaration of a service that a move or failover has stopped, with the replicas that it
@@ -284,22 +327,22 @@ impl Store {
             |service: &&Service| !service.removing && !service.job.as_ref().is_some_and(JobStatus::is_over);
         let services = self.services().filter(runs).filter_map(|service| {
             let of_cron = service.job.as_ref().and_then(|job| job.cron);
-            let (run, spec) = match of_cron.map(|run| self.cron(run.cron)) {
+            match of_cron.map(|run| self.cron(run.cron)) {
                 Some(Some(cron))
                     if !quota::uses_more(&service.spec, &cron.spec.job, self.nodes.len() as u64) =>
                 {
-                    return None;
+                    None
                 }
-                Some(_) => (Some(service.id), Cow::Owned(named(&service.spec, self.declared_name(service)))),
-                None => {
-                    (None, self.after_move(&service.spec).map_or(Cow::Borrowed(&*service.spec), Cow::Owned))
+                Some(_) => {
+                    let spec = Cow::Owned(named(&service.spec, self.declared_name(service)));
+                    Some(Counted { is_cron: false, run: Some(service.id), spec, held: None })
                 }
-            };
-            Some(Counted { is_cron: false, run, spec })
+                None => Some(self.counted_service(Cow::Borrowed(&service.spec), None)),
+            }
         });
         let crons = self.crons.values().map(|cron| named(&cron.spec.job, &cron.spec.name));
         services
-            .chain(crons.map(|spec| Counted { is_cron: true, run: None, spec: Cow::Owned(spec) }))
+            .chain(crons.map(|spec| Counted { is_cron: true, run: None, spec: Cow::Owned(spec), held: None }))
             .collect()
     }
 

@@ -18,7 +18,7 @@ use model::{
     request::{ErrorCode, Request, Response},
     route::{HttpPort, IngressPort},
     sealed::Clear,
-    service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec},
+    service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec, UpdateOrder},
     session::AgentMessage,
     session::{LogOptions, LogSearch},
     share::ShareSpec,
@@ -316,6 +316,54 @@ fn a_quota_holds_on_every_way_a_declaration_comes() {
         assert!(text.contains(what) && text.contains("ask ops"), "{text}");
     }
     world.insist(ann, Request::ScaleServices(vec![("web".into(), 0)])).expect("less is free");
+}
+
+#[test]
+fn replicas_that_a_held_release_keeps_stay_in_the_quota() {
+    let (mut world, [ann, _]) = world(92);
+    let quota = Quota { memory: 4 << 30, ..Quota::default() };
+    let policy = PolicySpec { name: "all".into(), quota, ..PolicySpec::default() };
+    world.admin(Request::put(Object::Policy(Box::new(policy))));
+    let sized = |name, replicas, halves: u64| {
+        let mut spec = ServiceSpec { mode: Mode::Replicated(replicas), ..of_team(name, "mx") };
+        spec.template.container.resources.memory_limit = halves * (512 << 20);
+        spec.update.order = UpdateOrder::StopFirst;
+        spec.update.canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..Default::default() });
+        spec
+    };
+    world.insist(ann.clone(), Request::CreateService(sized("web", 2, 4).into())).expect("all of it");
+    world.run_for(Duration::from_secs(1));
+    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+    let update =
+        |spec: ServiceSpec| Request::UpdateService { service: "web".into(), expected, spec: spec.into() };
+    world.insist(ann.clone(), update(sized("web", 8, 1))).expect_err("seven would be large");
+    world.insist(ann.clone(), update(sized("web", 2, 1))).expect("smaller");
+    for more in
+        [Request::CreateService(sized("api", 1, 1).into()), Request::ScaleServices(vec![("web".into(), 3)])]
+    {
+        let refusal = world.insist(ann.clone(), more).expect_err("nobody has promoted the canary");
+        assert!(told(&refusal).contains("of web that its release has not replaced"), "{}", told(&refusal));
+    }
+
+    // Neither does a pause make room for a larger declaration, nor has a way back canaries.
+    let update = |world: &mut World, spec: ServiceSpec| {
+        let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+        world.insist(
+            ann.clone(),
+            Request::UpdateService { service: "web".into(), expected, spec: spec.into() },
+        )
+    };
+    let mut many = sized("web", 4, 2);
+    many.update.canary = None;
+    update(&mut world, many).expect("it replaces all");
+    world.admin(Request::SteerRollout { service: "web".into(), release: None, step: RolloutStep::Pause });
+    update(&mut world, sized("web", 4, 4)).expect_err("twice the quota");
+    world.admin(Request::RemoveService("web".into()));
+    world.until("it is gone", |world| world.store(ONE).services().next().is_none());
+    world.insist(ann.clone(), Request::CreateService(sized("web", 8, 1).into())).expect("all of it");
+    update(&mut world, sized("web", 2, 4)).expect("as much");
+    world.run_for(Duration::from_secs(1));
+    world.insist(ann, Request::RollbackService("web".into())).expect("as much again");
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Quotas: how much all services of a policy may have together. Judged by the leader before a change is proposed, and never when an
 //! entry is applied. What is there goes on, and may become less.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -8,6 +10,7 @@ use super::{
     admit::{Breach, Judge, at_most},
 };
 use crate::{
+    container::ContainerSpec,
     counted::is_device,
     service::{Mode, ServiceSpec, UpdateOrder},
     validate::service::spec_bytes,
@@ -47,8 +50,6 @@ impl Quota {
     /// What one service has; a global one has a replica on each of so many nodes.
     fn used_by(spec: &ServiceSpec, nodes: u64) -> Self {
         let replicas = at_most(spec).unwrap_or(nodes);
-        let counted = spec.template.container.counted.iter();
-        let devices = counted.filter(|(name, _)| is_device(name)).map(|(_, count)| u64::from(*count));
         // Unless told otherwise, an update stops a replica first where there is no spare device.
         let with_devices = match (spec.update.order, spec.mode) {
             (UpdateOrder::Auto, Mode::Replicated(declared)) => replicas.min(declared.into()),
@@ -58,7 +59,7 @@ impl Quota {
             services: 1,
             replicas,
             memory: replicas.saturating_mul(spec.template.container.resources.memory()),
-            devices: with_devices.saturating_mul(devices.sum()),
+            devices: with_devices.saturating_mul(devices(&spec.template.container)),
             connections: replicas.saturating_mul(spec.connections.into()),
             state: spec_bytes(spec) as u64,
         }
@@ -84,6 +85,29 @@ pub type Change<'a> = (Option<&'a ServiceSpec>, &'a ServiceSpec);
 pub fn uses_more(one: &ServiceSpec, other: &ServiceSpec, nodes: u64) -> bool {
     let [one, other] = [one, other].map(|spec| Quota { state: 0, ..Quota::used_by(spec, nodes) }.fields());
     one.into_iter().zip(other).any(|((.., one), (.., other))| one > other)
+}
+
+/// `spec` with the most memory and devices that it or one of `others` gives a replica; `None` if
+/// none of them gives more.
+pub fn with_largest<'a>(
+    spec: &ServiceSpec,
+    others: impl Iterator<Item = &'a ContainerSpec>,
+) -> Option<ServiceSpec> {
+    let mut largest = Cow::Borrowed(spec);
+    for other in others {
+        if other.resources.memory() > largest.template.container.resources.memory() {
+            largest.to_mut().template.container.resources.memory_limit = other.resources.memory();
+        }
+        if devices(other) > devices(&largest.template.container) {
+            largest.to_mut().template.container.counted.clone_from(&other.counted);
+        }
+    }
+    matches!(largest, Cow::Owned(_)).then(|| largest.into_owned())
+}
+
+/// Of one replica.
+fn devices(container: &ContainerSpec) -> u64 {
+    container.counted.iter().filter(|(name, _)| is_device(name)).map(|(_, count)| u64::from(*count)).sum()
 }
 
 /// What quotas have against changes that come together, beside all other declarations.
