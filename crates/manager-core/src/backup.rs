@@ -4,6 +4,8 @@
 //! applied has every change that was acknowledged before the question, and nothing stops for it: the shell encodes a
 //! constant-time clone.
 
+use std::time::Duration;
+
 use model::{
     audit::{MAX_TEXT, Verdict, cut},
     backup::{BackupCounts, BackupView, SealTo},
@@ -16,6 +18,10 @@ use seal::Keyring;
 use store::Store;
 
 use crate::{Action, Manager, audit::Asked, proposal::Purpose};
+
+/// A follower that would write backups tells its leader so often, and is believed for three times
+/// as long.
+pub(crate) const TELL_SCHEDULE: Duration = Duration::from_secs(10);
 
 /// What a backup is made of.
 #[derive(Debug, Clone)]
@@ -35,8 +41,12 @@ pub struct Backup {
 /// The backups that managers write by themselves, as the shell of this one tells.
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
+    /// This manager writes them when it leads.
+    pub(crate) is_scheduled: bool,
     /// Why there is none, since when.
     problem: Option<(String, Instant)>,
+    /// When other managers first and last said that they would write them.
+    elsewhere: Option<(Instant, Instant)>,
 }
 
 impl Manager {
@@ -104,15 +114,32 @@ impl Manager {
 
     /// What became of the backup that was due; the beginning of a trouble is kept.
     pub(crate) fn on_backup_tried(&mut self, problem: Option<String>) {
+        self.backups.is_scheduled = true;
         let since = self.backups.problem.as_ref().map_or(self.now.mono, |(_, since)| *since);
         self.backups.problem = problem.map(|problem| (problem, since));
     }
 
+    /// Another manager would write backups if it led.
+    pub(crate) fn on_schedule_heard(&mut self) {
+        self.backups.elsewhere = Some((self.scheduled_elsewhere().unwrap_or(self.now.mono), self.now.mono));
+    }
+
+    /// Since when.
+    fn scheduled_elsewhere(&self) -> Option<Instant> {
+        let (first, last) = self.backups.elsewhere?;
+        (self.now.mono.since(last) < TELL_SCHEDULE * 3).then_some(first)
+    }
+
     /// Nobody but the leader writes any.
     pub(crate) fn backups_wait(&self) -> Option<Waiting> {
-        let (problem, since) = self.backups.problem.as_ref().filter(|_| self.lead.is_some())?;
-        let since = self.time_before(self.now.mono.since(*since));
-        let why = format!("manager {} cannot write the backup that is due: {problem}", self.config.name);
+        self.lead.as_ref()?;
+        let lacks = "has no [backup] in its manager.toml, as others have: none is written while it leads";
+        let (problem, since) = match self.backups.is_scheduled {
+            true => self.backups.problem.clone()?,
+            false => (lacks.to_owned(), self.scheduled_elsewhere()?),
+        };
+        let since = self.time_before(self.now.mono.since(since));
+        let why = format!("manager {} {problem}", self.config.name);
         Some(Waiting::new("backup".into(), why, since))
     }
 }

@@ -193,9 +193,10 @@ pub enum Event {
         /// Which.
         sequence: u64,
     },
-    /// The shell of the leader has written the backup that was due, or could not.
+    /// The shell of the leader has written the backup that was due, or could not. Each shell that
+    /// has a schedule also says it at its start.
     BackupTried {
-        /// Why not; `None`: nothing is due.
+        /// What is wrong, to follow the manager's name; `None`: nothing.
         problem: Option<String>,
     },
 }

@@ -29,6 +29,9 @@ pub(crate) enum PeerMessage {
         /// What is wrong with its disk.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         disk: Option<DiskTrouble>,
+        /// It writes backups when it leads.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        backs_up: bool,
     },
     /// The sender's state at an index, to the leader.
     Hash {
@@ -83,7 +86,10 @@ impl Manager {
         };
         match message {
             PeerMessage::Raft(message) => self.on_raft(from, *message),
-            PeerMessage::About { address, version, key, disk } => {
+            PeerMessage::About { address, version, key, disk, backs_up } => {
+                if backs_up {
+                    self.on_schedule_heard();
+                }
                 self.disks.hear(from, disk, self.now.mono);
                 self.note_address(from, &address);
                 self.on_about(from, address, version, key);

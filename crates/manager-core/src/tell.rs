@@ -128,14 +128,18 @@ impl Manager {
         for member in told {
             let (address, version) = (self.config.address.clone(), self.config.version.clone());
             let (key, disk) = (self.held_key(), self.own_disk_trouble());
-            self.send_peer(member, &PeerMessage::About { address, version, key, disk });
+            let backs_up = self.backups.is_scheduled;
+            self.send_peer(member, &PeerMessage::About { address, version, key, disk, backs_up });
         }
     }
 
     /// When others are to be told again; `None` when they know.
     pub(crate) fn about_deadline(&self) -> Option<Instant> {
-        let due = self.about_is_due();
-        due.then(|| self.notified.about_at.map_or(self.now.mono, |at| at + ABOUT_AGAIN))
+        let pause = match self.about_is_due() {
+            true => ABOUT_AGAIN,
+            false => self.backups.is_scheduled.then_some(crate::backup::TELL_SCHEDULE)?,
+        };
+        Some(self.notified.about_at.map_or(self.now.mono, |at| at + pause))
     }
 
     /// A member came, changed or went.

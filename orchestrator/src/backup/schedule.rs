@@ -42,6 +42,11 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Parts that wait for the disk.
 const AHEAD: usize = 4;
 
+/// Seconds after which an unfinished file is that of a manager that died.
+const ABANDONED: u64 = 6 * 3600;
+/// Follows the manager's name in its status.
+const UNWRITTEN: &str = "cannot write the backup that is due";
+
 /// `[backup]`
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -86,18 +91,23 @@ pub async fn run(control: Arc<Control>, cluster: ClusterId, schedule: Schedule) 
     let mut standing = control.context.shared.standing.clone();
     let tell = async |problem: Option<String>| {
         if let Some(problem) = &problem {
-            tracing::error!(directory = %schedule.directory.display(), problem, "the backup that is due cannot be written");
+            tracing::error!(directory = %schedule.directory.display(), problem, "scheduled backups need a person");
         }
         let event = Event::BackupTried { problem };
         let _ = control.context.inputs.of(Class::Raft).send(Input::Core(event)).await;
     };
+    tell(None).await;
+    let mut must_prune = false;
     while standing.wait_for(|standing| standing.is_leader).await.is_ok() {
         // It is never given up: each new try would leave another thread waiting.
-        let mut looking = std::pin::pin!(look(&caller, cluster, &schedule));
+        let mut looking = std::pin::pin!(look(&caller, cluster, &schedule, &mut must_prune));
         let tried = loop {
             match timeout(ANSWERS_WITHIN, &mut looking).await {
                 Ok(tried) => break tried,
-                Err(_) => tell(Some(format!("{} does not answer", schedule.directory.display()))).await,
+                Err(_) => {
+                    tell(Some(format!("{UNWRITTEN}: {} does not answer", schedule.directory.display())))
+                        .await;
+                }
             }
         };
         tell(tried.err().map(|error| explained(&error))).await;
@@ -119,9 +129,30 @@ fn explained(error: &anyhow::Error) -> String {
     format!("{error:#}{hint}")
 }
 
-/// Writes a backup if one is due.
-async fn look(caller: &Caller, cluster: ClusterId, schedule: &Schedule) -> Result<()> {
+/// Writes a backup if one is due, and removes the oldest. An error follows the manager's name.
+///
+/// `must_prune` is set when the cluster hands out a backup, also one that then finds no room, and
+/// stays until the oldest are gone. A rehearsal hands out none, and so removes none of the real
+/// cluster's.
+async fn look(caller: &Caller, cluster: ClusterId, schedule: &Schedule, must_prune: &mut bool) -> Result<()> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let written = write_due(caller, cluster, schedule, now, must_prune).await.context(UNWRITTEN);
+    if !*must_prune {
+        return written;
+    }
+    let (directory, keep) = (schedule.directory.clone(), schedule.keep.unwrap_or(14));
+    let pruned = tokio::task::spawn_blocking(move || prune(&directory, cluster, keep, now)).await?;
+    *must_prune = pruned.is_err();
+    written.and(pruned.context("keeps old backups"))
+}
+
+async fn write_due(
+    caller: &Caller,
+    cluster: ClusterId,
+    schedule: &Schedule,
+    now: u64,
+    has_begun: &mut bool,
+) -> Result<()> {
     let newest = &caller.control().context.newest_backup;
     let directory = schedule.directory.clone();
     let found = tokio::task::spawn_blocking(move || list(&directory, cluster)).await??;
@@ -132,18 +163,15 @@ async fn look(caller: &Caller, cluster: ClusterId, schedule: &Schedule) -> Resul
         return Ok(());
     }
     let path = schedule.directory.join(name(cluster, now));
-    write(caller, schedule.to(), path.clone()).await?;
+    write(caller, schedule.to(), path.clone(), has_begun).await?;
     newest.store(now, Ordering::Relaxed);
     tracing::info!(file = %path.display(), "a backup was written");
-    let keep = schedule.keep.unwrap_or(14);
-    let (directory, listed) = (schedule.directory.clone(), path);
-    tokio::task::spawn_blocking(move || prune(&directory, cluster, keep, now))
-        .await?
-        .with_context(|| format!("{} was written, but old backups stay", listed.display()))
+    Ok(())
 }
 
 /// The file is begun first: a directory that cannot be written costs no record in the audit.
-async fn write(caller: &Caller, to: SealTo, path: PathBuf) -> Result<()> {
+/// `has_begun` is set when the first part comes.
+async fn write(caller: &Caller, to: SealTo, path: PathBuf, has_begun: &mut bool) -> Result<()> {
     let (parts, mut queue) = mpsc::channel::<Option<bytes::Bytes>>(AHEAD);
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let shown = path.display().to_string();
@@ -166,7 +194,10 @@ async fn write(caller: &Caller, to: SealTo, path: PathBuf) -> Result<()> {
         let mut answers = std::pin::pin!(caller.stream(&Request::Backup(to)).await?);
         while let Some(answer) = answers.next().await {
             match answer?.response {
-                Response::Backup(part) => parts.send(Some(part)).await.unwrap_or_default(),
+                Response::Backup(part) => {
+                    *has_begun = true;
+                    parts.send(Some(part)).await.unwrap_or_default();
+                }
                 Response::BackupEnd(_) => {
                     parts.send(None).await.unwrap_or_default();
                     return Ok(());
@@ -190,20 +221,28 @@ fn prefix(cluster: ClusterId) -> String {
     format!("orch-{cluster}-")
 }
 
-/// `2026-12-24T08:00:00Z`, which sorts by time.
+/// `2026-12-24T080000Z`, which sorts by time. `scp` and `rsync` take a name with a colon for a
+/// host's.
 fn time_text(made: u64) -> String {
-    declaration::units::time_text(model::time::ClusterTime(made * 1_000_000))
+    declaration::units::time_text(model::time::ClusterTime(made * 1_000_000)).replace(':', "")
+}
+
+/// Reads that, also with the colons that earlier names have.
+fn time_of(text: &str) -> Option<u64> {
+    let text = text.replace(':', "");
+    let whole = format!("{}:{}:{}", text.get(..13)?, text.get(13..15)?, text.get(15..)?);
+    declaration::units::time(&whole).ok().map(|made| made.0 / 1_000_000)
 }
 
 /// The backups of this cluster, each with when it was made.
 fn list(directory: &Path, cluster: ClusterId) -> Result<Vec<(u64, PathBuf)>> {
+    dated(directory, &prefix(cluster), ".age")
+}
+
+/// The files whose names have a time between these texts.
+fn dated(directory: &Path, before: &str, after: &str) -> Result<Vec<(u64, PathBuf)>> {
     let entries = fs::read_dir(directory).with_context(|| format!("cannot read {}", directory.display()))?;
-    let prefix = prefix(cluster);
-    let made = |path: &Path| {
-        let name = path.file_name()?.to_str()?;
-        let text = name.strip_prefix(&prefix)?.strip_suffix(".age")?;
-        declaration::units::time(text).ok().map(|made| made.0 / 1_000_000)
-    };
+    let made = |path: &Path| time_of(path.file_name()?.to_str()?.strip_prefix(before)?.strip_suffix(after)?);
     Ok(entries.flatten().filter_map(|entry| Some((made(&entry.path())?, entry.path()))).collect())
 }
 
@@ -212,10 +251,12 @@ fn prune(directory: &Path, cluster: ClusterId, keep: usize, now: u64) -> Result<
     let mut found = list(directory, cluster)?;
     found.retain(|(made, _)| *made <= now);
     found.sort();
-    let old = found.len().saturating_sub(keep);
+    found.truncate(found.len().saturating_sub(keep));
+    let unfinished = dated(directory, &format!(".{}", prefix(cluster)), ".age.new")?;
+    found.extend(unfinished.into_iter().filter(|(begun, _)| begun + ABANDONED < now));
     // One that cannot be removed stays the oldest: the others go, or the disk would fill up.
     let mut outcome = Ok(());
-    for (_, path) in &found[..old] {
+    for (_, path) in &found {
         let removed = fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()));
         outcome = outcome.and(removed);
     }
@@ -234,12 +275,15 @@ mod tests {
         [1, 2, 3, 4, 99].into_iter().for_each(|day| touch(&name(own, day * 86_400)));
         touch(&name(other, 86_400));
         touch("notes.txt");
+        touch(&format!("orch-{own}-1970-01-01T12:00:00Z.age"));
+        [1, 4].into_iter().for_each(|day| touch(&format!(".{}.new", name(own, day * 86_400))));
+        assert!(!name(own, 1).contains(':'), "scp and rsync would take it for a host's");
         prune(dir.path(), own, 2, 4 * 86_400).expect("pruned");
         let mut left: Vec<u64> =
             list(dir.path(), own).expect("listed").iter().map(|(made, _)| *made).collect();
         left.sort();
         assert_eq!(left, [3 * 86_400, 4 * 86_400, 99 * 86_400]);
-        assert_eq!(fs::read_dir(dir.path()).expect("read").count(), 5);
+        assert_eq!(fs::read_dir(dir.path()).expect("read").count(), 6, "one is being written");
     }
 
     #[test]

@@ -156,7 +156,16 @@ fn leader_writes_backups_by_itself_and_says_when_it_cannot() {
     let files = || fs::read_dir(&directory).expect("there").flatten().map(|entry| entry.path());
     let whole = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "age");
     let written = cluster.ask("a backup", PATIENCE, || files().find(whole)).expect("written");
-    let bytes = fs::read(written).expect("a file");
+    let bytes = fs::read(&written).expect("a file");
     assert!(bytes.starts_with(b"age-encryption.org/v1"));
     status("nothing waits");
+
+    fs::remove_file(&written).expect("another one is due");
+    // Not even root unlinks a directory.
+    let prefix = written.to_str().and_then(|path| path.rsplitn(4, '-').last()).expect("a name");
+    let [oldest, older, old] = [1, 2, 3].map(|day| format!("{prefix}-2020-01-0{day}T000000Z.age"));
+    fs::create_dir(&oldest).and(fs::write(&older, "")).and(fs::write(&old, "")).expect("made");
+    restart();
+    status("keeps old backups: cannot remove");
+    assert_eq!([older, old].map(|path| fs::exists(path).expect("known")), [false, true]);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager_core::{Backup, Config, restore};
+use manager_core::{Backup, Config, Event, restore};
 use model::{
     backup::SealTo,
     cluster::ClusterSettings,
@@ -341,4 +341,22 @@ fn a_hook_of_the_backup_is_marked_for_its_node_and_a_rehearsal_is_not_backed_up(
     bring_back_as(&mut world, &made, true);
     world.until("it is marked", |world| hook(world) == Some(true));
     assert!(world.insist(admin(), backup()).is_err_and(|refusal| refusal.message.contains("rehearsal")));
+}
+
+#[test]
+fn a_leader_without_the_schedule_of_the_others_says_that_no_backup_is_written() {
+    let mut world = World::of_three(9);
+    let leader = world.leader().expect("a leader");
+    let other = world.running().map(|(id, _)| id).find(|id| *id != leader).expect("a follower");
+    let is_missed = |world: &mut World| {
+        world.run_for(Duration::from_secs(60));
+        format!("{:?}", world.admin(Request::GetStatus)).contains("has no [backup]")
+    };
+    world.feed(other, Event::BackupTried { problem: None });
+    assert!(is_missed(&mut world));
+    world.crash(other);
+    world.restart(other);
+    assert!(!is_missed(&mut world), "nobody has one any more");
+    [leader, other].into_iter().for_each(|id| world.feed(id, Event::BackupTried { problem: None }));
+    assert!(!is_missed(&mut world));
 }
