@@ -4,14 +4,15 @@ use http::Method;
 use model::{
     alert::{AlertForm, AlertSpec, AlertView},
     cluster::{Object, ObjectKind},
-    request::{MemberStatus, Request},
+    item::ItemKind,
+    request::{ErrorCode, MemberStatus, Request},
 };
 
 use super::{Session, certificates, delete};
 use crate::{
     args::{AlertCommand, AlertSet, Names},
     exit::{Code, Failure},
-    output::{age, table::Table},
+    output::{self, age, table::Table},
 };
 
 /// Causes that `alert ls` names of each alert; `--json` has all.
@@ -27,6 +28,15 @@ pub async fn run(session: &Session, command: AlertCommand) -> Result<Code, Failu
         AlertCommand::Set(set) => {
             let spec = spec(*set)?;
             client.change(Request::put(Object::Alert(Box::new(spec.clone())))).await?;
+            if let Some(name) = &spec.secret {
+                let found =
+                    client.call(Request::GetItem { kind: ItemKind::Secret, name: name.clone() }).await;
+                if found.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
+                    output::warn(format!(
+                        "nobody is told until its secret is there: orchctl secret create {name} FILE"
+                    ));
+                }
+            }
             session.print(&spec, || format!("{}; try it: orchctl alert test {0}", spec.name));
         }
         AlertCommand::Ls(flags) => {

@@ -102,7 +102,7 @@ impl Declaration for AlertSpec {
         problems.judge("name", text::dns_label(&self.name));
         match self.mail_server() {
             Some(_) => {
-                problems.line("from", &self.from, MAX_URL);
+                check_mailbox(problems, "from", &self.from);
                 problems
                     .ensure(!self.to.is_empty(), "to", || "write at least one address: --to ADDRESS".into());
             }
@@ -124,7 +124,7 @@ impl Declaration for AlertSpec {
             problems.line("username", username, MAX_URL);
         }
         problems.at_most(self.to.len(), MAX_TO, "to", "addresses");
-        self.to.iter().for_each(|to| problems.line("to", to, MAX_URL));
+        self.to.iter().for_each(|to| check_mailbox(problems, "to", to));
         check_names(problems, &self.about);
         problems.ensure(self.after <= MAX_AFTER, "after", || "it is at most 24h".into());
         problems.authority("authority", self.authority.as_deref());
@@ -147,6 +147,28 @@ impl AlertSpec {
     pub fn is_about(&self, name: &str) -> bool {
         self.about.is_empty() || is_among(name, &self.about)
     }
+}
+
+/// The name, which may be empty, and the address in `Name <address>` or `address`.
+pub fn mailbox(text: &str) -> (&str, &str) {
+    let named = text.trim().strip_suffix('>').and_then(|rest| rest.split_once('<'));
+    named.map_or(("", text.trim()), |(name, address)| (name.trim().trim_matches('"'), address))
+}
+
+/// One address that no server takes would keep the mail from all its recipients.
+fn check_mailbox(problems: &mut Problems, path: &str, text: &str) {
+    let (name, address) = mailbox(text);
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
+    let is_address = address.split_once('@').is_some_and(|(user, host)| {
+        let is_user = user.split('.').all(|part| !part.is_empty() && part.bytes().all(fits));
+        is_user && user.len() <= 64 && text::host_name(&host.replace('_', "x")).is_ok()
+    });
+    // Without quotes, a name with an @ is the first of two addresses.
+    if is_address && (text.starts_with('"') || name == address || !name.contains('@')) {
+        return problems.line(path, text, MAX_URL);
+    }
+    let forms = "write one it@site.example or Name <it@site.example>, the address in ASCII";
+    problems.add(path, format!("{} is no address of mail; {forms}", text::quote(text)));
 }
 
 /// Whether a name is one of these; one that ends with `*` stands for all that begin with the rest.
@@ -279,6 +301,30 @@ mod tests {
         let server = |url: &str| spec(url).mail_server();
         assert_eq!(server("smtps://mail.example"), Some(("mail.example:465".into(), true)));
         assert_eq!(server("smtp://mail.example:587"), Some(("mail.example:587".into(), false)));
+    }
+
+    #[test]
+    fn each_address_of_a_mail_is_one_that_can_be_sent_to() {
+        let spec = |to: &str| AlertSpec {
+            name: "it".into(),
+            url: "smtp://mail.example".into(),
+            from: "Orch <orch@site.example>".into(),
+            to: vec![to.into()],
+            ..AlertSpec::default()
+        };
+        for to in [
+            "root@localhost",
+            "\"Orch @ site\" <a@m_1.example>",
+            "o'brien+it@Site.example",
+            "Müller, Jörg (IT) <j.m@site.example>",
+        ] {
+            assert_eq!(wrong(&spec(to)), [""; 0], "{to}");
+        }
+        for to in
+            ["root", "a@x,b@x", "a@x, B <b@x>", "A <a@x>, B <b@x>", "a..b@x", "a@x y", "jörg@x", "a@zürich"]
+        {
+            assert_eq!(wrong(&spec(to)), ["to"], "{to}");
+        }
     }
 
     #[test]

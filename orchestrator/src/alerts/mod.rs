@@ -41,7 +41,7 @@ use crate::{
 };
 use message::Message;
 use news::History;
-use send::{Refused, Sent};
+use send::{Recipients, Refused, Sent};
 
 /// Between two looks.
 const TICK: Duration = Duration::from_secs(2);
@@ -159,22 +159,18 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
         return;
     }
     // The end of an outage must not come before its beginning.
-    let mut given_up = None;
-    for _ in 0..desk.deferred.len() {
-        let waiting = desk.deferred.len();
-        desk.deferred[0].again = Instant::now();
-        given_up = send_deferred(control, &view.alert, &mut desk.deferred).await.or(given_up);
-        if desk.deferred.len() == waiting {
-            break;
-        }
-    }
+    desk.deferred.iter_mut().for_each(|mail| mail.again = Instant::now());
+    let given_up = send_deferred(control, &view.alert, &mut desk.deferred).await;
+    let behind = waiting(&desk.deferred);
     let message = Message::new(caller, &view.alert.spec.name, seen, &news).await;
     let message = message.apart_from(&mut desk.ids, seen.time).in_place_of(desk.failed.take());
     // Another manager may lead since the question.
     if !control.context.shared.standing.borrow().is_leader {
         return;
     }
-    let sent = send(control, &view.alert, &message, None, send::limit(&view.alert.spec)).await;
+    let limit = send::limit(&view.alert.spec);
+    let sent = send(control, &view.alert, &message, Recipients::AllBut(&behind), limit).await;
+    let sent = sent.map(|sent| Sent { refused: [sent.refused, behind].concat(), ..sent });
     let (told, problem) = match sent.and_then(taken) {
         Ok(refused) => {
             desk.pause = None;
@@ -198,19 +194,34 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
     }
 }
 
-/// Tries the oldest deferred mail again, if it is time. Returns who will not get it, if anybody.
+/// Tries those deferred mails again whose time it is; each recipient gets them in their order.
+/// Returns who will not get one, if anybody.
 async fn send_deferred(control: &Control, alert: &Alert, all: &mut VecDeque<Deferred>) -> Option<String> {
-    let Deferred { message, to, since, .. } = all.pop_front_if(|first| first.again <= Instant::now())?;
     // The alert may have been given a receiver of another kind.
-    alert.spec.mail_server()?;
-    let sent = send(control, alert, &message, Some(&to), send::limit(&alert.spec)).await;
-    let refused = sent.map_or(to, |sent| sent.refused);
-    let has_time = since.elapsed() < DEFERRED_FOR;
-    let problem = left_out(refused.iter().filter(|one| !(one.is_transient && has_time)));
-    if let Some(rest) = Deferred::of(message, refused, since).filter(|_| has_time) {
-        all.push_front(rest);
+    let mails = Some(std::mem::take(all)).filter(|_| alert.spec.mail_server().is_some())?;
+    let mut problem = None;
+    for mail in mails {
+        let behind = waiting(all);
+        let is_next = |one: &Refused| Recipients::AllBut(&behind).include(&one.to);
+        if mail.again > Instant::now() || !mail.to.iter().any(is_next) {
+            all.push_back(mail);
+            continue;
+        }
+        let Deferred { message, to, since, .. } = mail;
+        let (next, later): (Vec<_>, Vec<_>) = to.into_iter().partition(is_next);
+        let sent = send(control, alert, &message, Recipients::Only(&next), send::limit(&alert.spec)).await;
+        let refused = [sent.map_or(next, |sent| sent.refused), later].concat();
+        let has_time = since.elapsed() < DEFERRED_FOR;
+        problem = left_out(refused.iter().filter(|one| !(one.is_transient && has_time))).or(problem);
+        all.extend(Deferred::of(message, refused, since).filter(|_| has_time));
     }
     problem
+}
+
+/// Everybody for whom one of these mails waits, once.
+fn waiting(mails: &VecDeque<Deferred>) -> Vec<Refused> {
+    let all: BTreeMap<_, _> = mails.iter().flat_map(|mail| &mail.to).map(|one| (&one.to, one)).collect();
+    all.into_values().cloned().collect()
 }
 
 /// The recipients that were refused, or an error if they are all.
@@ -260,7 +271,7 @@ async fn send(
     control: &Control,
     alert: &Alert,
     message: &Message,
-    only: Option<&[Refused]>,
+    recipients: Recipients<'_>,
     limit: Duration,
 ) -> Result<Sent, String> {
     let secret = match &alert.spec.secret {
@@ -268,7 +279,7 @@ async fn send(
         None => None,
     };
     let late = |_elapsed| format!("it did not answer within {} s", limit.as_secs());
-    timeout(limit, send::send(&alert.spec, secret.as_ref(), message, only)).await.map_err(late)?
+    timeout(limit, send::send(&alert.spec, secret.as_ref(), message, recipients)).await.map_err(late)?
 }
 
 async fn secret(control: &Control, name: &str) -> Result<Clear, String> {
@@ -285,7 +296,7 @@ async fn secret(control: &Control, name: &str) -> Result<Clear, String> {
 /// Why the message was not taken.
 pub async fn test(caller: &Caller, alert: &Alert) -> Result<(), String> {
     let control = caller.control();
-    let sent = send(control, alert, &Message::test(&alert.spec.name), None, TEST_LIMIT).await?;
+    let sent = send(control, alert, &Message::test(&alert.spec.name), Recipients::ALL, TEST_LIMIT).await?;
     left_out(&taken(sent)?).map_or(Ok(()), Err)?;
     let mut views = alerts(caller).await.unwrap_or_default().into_iter();
     if let Some(view) = views.find(|view| view.alert == *alert && !view.problem.is_empty()) {

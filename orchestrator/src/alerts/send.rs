@@ -13,11 +13,11 @@ use lettre::{
         authentication::{Credentials, DEFAULT_MECHANISMS},
         client::{AsyncSmtpConnection, Certificate, TlsParameters},
         commands,
-        extension::{ClientId, MailParameter},
+        extension::ClientId,
     },
 };
 use model::{
-    alert::{AlertForm, AlertSpec, is_https},
+    alert::{AlertForm, AlertSpec, is_https, mailbox},
     sealed::Clear,
 };
 use serde_json::json;
@@ -63,7 +63,25 @@ pub fn limit(spec: &AlertSpec) -> Duration {
     if spec.mail_server().is_some() { MAIL_LIMIT } else { POST_LIMIT }
 }
 
-/// Sends it, once. `only`: of a mail's recipients, to these alone.
+/// Which of a mail's recipients it is sent to.
+#[derive(Debug, Clone, Copy)]
+pub enum Recipients<'a> {
+    Only(&'a [Refused]),
+    AllBut(&'a [Refused]),
+}
+
+impl Recipients<'_> {
+    pub const ALL: Self = Self::AllBut(&[]);
+
+    pub fn include(self, to: &Address) -> bool {
+        match self {
+            Self::Only(these) => these.iter().any(|one| one.to == *to),
+            Self::AllBut(these) => these.iter().all(|one| one.to != *to),
+        }
+    }
+}
+
+/// Sends it, once.
 ///
 /// # Errors
 /// Why it was not taken, in words without the secret. Limits on time are the caller's.
@@ -71,7 +89,7 @@ pub async fn send(
     spec: &AlertSpec,
     secret: Option<&Clear>,
     message: &Message,
-    only: Option<&[Refused]>,
+    recipients: Recipients<'_>,
 ) -> Result<Sent, String> {
     let secret = secret.map(|secret| std::str::from_utf8(secret.reveal()).map(str::trim));
     let secret = secret.transpose().map_err(|_| "the value of its secret is no text")?;
@@ -80,7 +98,7 @@ pub async fn send(
     };
     let mail = written(spec, message)?;
     let mut server = connect(spec, server, secret).await?;
-    let sent = hand_over(&mut server, &mail, only).await.map_err(|error| why(&error))?;
+    let sent = hand_over(&mut server, &mail, recipients).await.map_err(|error| why(&error))?;
     drop(tokio::time::timeout(QUIT_LIMIT, server.quit()).await);
     Ok(sent)
 }
@@ -89,6 +107,9 @@ async fn post(spec: &AlertSpec, secret: Option<&str>, message: &Message) -> Resu
     let (url, token) = if spec.url.is_empty() { (secret, None) } else { (Some(&*spec.url), secret) };
     let url =
         url.filter(|url| is_https(url)).ok_or("the value of its secret is no address: write https://…")?;
+    if token.is_some_and(|token| token.contains(char::is_control)) {
+        return Err("the value of its secret is no token: it has more than one line".into());
+    }
     let body = match spec.form {
         AlertForm::Json => json!(message),
         AlertForm::Chat => json!({ "text": chat(&message.text) }),
@@ -132,12 +153,15 @@ async fn connect(
         .map_err(|error| why(&error))?;
     let connecting = async {
         let (name, at_once) = (ClientId::Domain(own_name(&spec.from)), is_tls.then(|| tls.clone()));
-        let mut server =
-            AsyncSmtpConnection::connect_tokio1((host, port), Some(CONNECT_LIMIT), &name, at_once, None)
-                .await?;
-        // A site's relay on port 25 may speak no TLS at all; a password goes nowhere without it.
-        if !is_tls && (server.can_starttls() || password.is_some()) {
-            server.starttls(tls, &name).await?;
+        let dial =
+            |tls| AsyncSmtpConnection::connect_tokio1((host, port), Some(CONNECT_LIMIT), &name, tls, None);
+        let mut server = dial(at_once).await?;
+        // A site's relay on port 25 may speak no TLS at all, or only such as is too old for us.
+        if !is_tls && (server.can_starttls() || !is_optional) {
+            match server.starttls(tls, &name).await {
+                Err(_) if is_optional => server = dial(None).await?,
+                started => started?,
+            }
         }
         if let Some(password) = password {
             let username = spec.username.as_ref().unwrap_or(&spec.from);
@@ -154,36 +178,45 @@ async fn connect(
 /// The name to greet with. Some servers hang up on an address, or on a name without a domain.
 fn own_name(from: &str) -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let domain = from.parse::<Mailbox>().ok().map(|from| from.email.domain().to_owned());
-    domain.filter(|domain| !host.contains('.') && domain.is_ascii()).unwrap_or(host)
+    let domain = mailbox(from).1.split_once('@').filter(|_| !host.contains('.'));
+    domain.map_or(host, |(_, domain)| domain.to_owned())
 }
 
 /// One transaction for all recipients. The library's own ends at the first one that is refused.
 async fn hand_over(
     server: &mut AsyncSmtpConnection,
     mail: &Mail,
-    only: Option<&[Refused]>,
+    recipients: Recipients<'_>,
 ) -> Result<Sent, SmtpError> {
-    let (envelope, text, mut sent) = (mail.envelope(), mail.formatted(), Sent::default());
-    // Addresses are all that is not encoded.
-    let options = (!text.is_ascii()).then_some(MailParameter::SmtpUtfEight);
-    server.command(commands::Mail::new(envelope.from().cloned(), options.into_iter().collect())).await?;
-    let is_meant = |to: &&Address| only.is_none_or(|only| only.iter().any(|one| one.to == **to));
-    for to in envelope.to().iter().filter(is_meant) {
+    let (envelope, mut taken, mut refused) = (mail.envelope(), Vec::new(), Vec::new());
+    let refusal = |to: &Address, error: &SmtpError| Refused {
+        to: to.clone(),
+        why: format!("{to}: {}", why(error)),
+        is_transient: error.is_transient(),
+    };
+    server.command(commands::Mail::new(envelope.from().cloned(), Vec::new())).await?;
+    for to in envelope.to().iter().filter(|to| recipients.include(to)) {
         match server.command(commands::Rcpt::new(to.clone(), Vec::new())).await {
-            Ok(_) => sent.is_taken = true,
-            Err(error) if error.status().is_some() => {
-                let (why, is_transient) = (format!("{to}: {}", why(&error)), error.is_transient());
-                sent.refused.push(Refused { to: to.clone(), why, is_transient });
+            Ok(_) => taken.push(to),
+            Err(error) if error.status().is_some() => refused.push(refusal(to, &error)),
+            Err(error) => return Err(error),
+        }
+    }
+    if !taken.is_empty() {
+        let data = async {
+            server.command(commands::Data).await?;
+            server.message(&mail.formatted()).await
+        };
+        match data.await {
+            Ok(_) => {}
+            // As by a filter of contents: another try would not help.
+            Err(error) if error.is_permanent() => {
+                refused.extend(taken.drain(..).map(|to| refusal(to, &error)))
             }
             Err(error) => return Err(error),
         }
     }
-    if sent.is_taken {
-        server.command(commands::Data).await?;
-        server.message(&text).await?;
-    }
-    Ok(sent)
+    Ok(Sent { refused, is_taken: !taken.is_empty() })
 }
 
 /// An error with what caused it.
@@ -197,7 +230,9 @@ fn why(error: &dyn std::error::Error) -> String {
 
 fn written(spec: &AlertSpec, message: &Message) -> Result<Mail, String> {
     let mailbox = |text: &String| {
-        text.parse::<Mailbox>().map_err(|error| format!("{text:?} is no address of mail: {error}"))
+        let (name, address) = mailbox(text);
+        let address = address.parse().map_err(|error| format!("{text:?} is no address of mail: {error}"))?;
+        Ok::<_, String>(Mailbox::new((!name.is_empty()).then(|| name.to_owned()), address))
     };
     // The count at its end tells an outage of many from that of one.
     let count = message.summary.rfind(" (and ").filter(|_| message.summary.ends_with(" more)"));
@@ -224,8 +259,9 @@ mod tests {
 
     use super::*;
 
-    /// A site's relay, which speaks no TLS: what it was told until the connection ended.
-    async fn relay(stream: TcpStream) -> String {
+    /// A site's relay, which speaks no TLS although it may offer it: what it was told until the
+    /// connection ended.
+    async fn relay(stream: TcpStream, offers_tls: bool) -> String {
         let mut stream = BufReader::new(stream);
         stream.write_all(b"220 relay\r\n").await.expect("written");
         let (mut told, mut is_data) = (String::new(), false);
@@ -235,11 +271,14 @@ mod tests {
                 return told;
             }
             let answer = match told[from..].trim_end() {
+                "." if told.contains("RCPT TO:<filtered@") => "554 not wanted",
                 "." => "250 taken",
                 _ if is_data => continue,
                 "RCPT TO:<gone@site.example>" => "550 no such user",
                 "RCPT TO:<short@localhost>" => "504 need a full address",
                 "RCPT TO:<grey@site.example>" => "450 greylisted",
+                line if offers_tls && line.starts_with("EHLO") => "250-relay\r\n250 STARTTLS",
+                "STARTTLS" => "454 no certificate",
                 "DATA" => "354 go on",
                 "QUIT" => "221 bye",
                 _ => "250 well",
@@ -261,8 +300,8 @@ mod tests {
         let message = Message::test("it");
         let password = Clear::new(b"hunter2".to_vec());
         for (secret, is_taken) in [(None, true), (Some(&password), false)] {
-            let heard = async { relay(listener.accept().await.expect("a client").0).await };
-            let (sent, heard) = tokio::join!(send(&spec, secret, &message, None), heard);
+            let heard = async { relay(listener.accept().await.expect("a client").0, false).await };
+            let (sent, heard) = tokio::join!(send(&spec, secret, &message, Recipients::ALL), heard);
             assert_eq!(
                 (sent.is_ok(), heard.contains("This is a test")),
                 (is_taken, is_taken),
@@ -276,8 +315,30 @@ mod tests {
             let mut stream = listener.accept().await.expect("a client").0;
             stream.write_all(b"220 relay\r\n").await.map(|()| stream)
         };
-        let (sent, _open) = tokio::join!(send(&spec, None, &message, None), greeted);
+        let (sent, _open) = tokio::join!(send(&spec, None, &message, Recipients::ALL), greeted);
         assert!(format!("{sent:?}").contains("write smtp:// for a port with STARTTLS"), "{sent:?}");
+    }
+
+    #[tokio::test]
+    async fn tls_may_fail_unless_an_authority_is_named() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let mut spec = AlertSpec {
+            url: format!("smtp://{}", listener.local_addr().expect("bound")),
+            from: "orch@site.example".into(),
+            to: vec!["it@site.example".into()],
+            ..AlertSpec::default()
+        };
+        let message = Message::test("it");
+        let _serves = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
+            for offers_tls in [true, true, false] {
+                relay(listener.accept().await.expect("a client").0, offers_tls).await;
+            }
+        }));
+        assert!(send(&spec, None, &message, Recipients::ALL).await.expect("sent").is_taken);
+        let made = rcgen::generate_simple_self_signed(["relay".to_owned()]).expect("a certificate");
+        spec.authority = Some(made.cert.pem());
+        let refusal = send(&spec, None, &message, Recipients::ALL).await.expect_err("it offers none");
+        assert!(refusal.contains("STARTTLS"), "{refusal}");
     }
 
     #[tokio::test]
@@ -291,16 +352,22 @@ mod tests {
             ..AlertSpec::default()
         };
         let message = Message::test("it");
-        let heard = async || relay(listener.accept().await.expect("a client").0).await;
-        let (sent, told) = tokio::join!(send(&spec, None, &message, None), heard());
+        let heard = async || relay(listener.accept().await.expect("a client").0, false).await;
+        let (sent, told) = tokio::join!(send(&spec, None, &message, Recipients::ALL), heard());
         let Sent { refused, is_taken } = sent.expect("sent");
         assert!(is_taken && told.matches("\r\nDATA").count() == 1, "{told}");
         assert_eq!(refused[0].why, "gone@site.example: permanent error (550): no such user");
         assert_eq!(refused.iter().map(|one| one.is_transient).collect::<Vec<_>>(), [false, false, true]);
 
-        let (sent, told) = tokio::join!(send(&spec, None, &message, Some(&refused[2..])), heard());
+        let (sent, told) =
+            tokio::join!(send(&spec, None, &message, Recipients::Only(&refused[2..])), heard());
         assert_eq!(sent, Ok(Sent { refused: refused[2..].to_vec(), is_taken: false }));
         assert!(told.matches("RCPT").count() == 1 && !told.contains("DATA"), "{told}");
+
+        // Or a deferred mail that can never go would hold the later ones back.
+        let spec = AlertSpec { to: vec!["filtered@site.example".into()], ..spec };
+        let sent = tokio::join!(send(&spec, None, &message, Recipients::ALL), heard()).0.expect("an answer");
+        assert!(!sent.is_taken && !sent.refused[0].is_transient, "{sent:?}");
     }
 
     #[test]
@@ -325,6 +392,13 @@ mod tests {
         ] {
             assert!(mail.contains(part), "{mail}");
         }
+        // The library reads its own header again for each further recipient.
+        let names = ["Smith, Dr. J. (IT)", "Müller, Jörg", "J. \"Jo\" S.", "a\\b; c: d>", "\"IT @ x\"", ""];
+        let hosts = ["site.example", "m_1.example"].iter().cycle();
+        let to =
+            names.iter().zip(hosts).map(|(name, host)| format!("{name} <u{}@{host}>", name.len())).collect();
+        let mail = written(&AlertSpec { to, ..spec.clone() }, &Message::test("it")).expect("a mail");
+        assert_eq!(mail.envelope().to().len(), names.len());
         assert!(written(&AlertSpec { to: vec!["it".into()], ..spec }, &Message::test("it")).is_err());
     }
 }

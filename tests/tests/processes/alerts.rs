@@ -133,6 +133,8 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     };
     let (ca, hook) =
         (file("ca.pem", chat.authority()), file("hook", &format!("{}/hooks/s3cret", chat.url())));
+    let early = ctl.say(&["alert", "set", "it", "--chat", "chat-hook"]);
+    assert!(early.code == 0 && early.err.contains("secret create chat-hook"), "{early:?}");
     ctl.ok(&["secret", "create", "chat-hook", &hook]).expect("a secret");
     ctl.ok(&["alert", "set", "it", "--chat", "chat-hook", "--ca", &ca, "--after", "1s"]).expect("declared");
     let shown =
@@ -213,7 +215,7 @@ fn a_receiver_that_hangs_holds_no_other_up() {
         ctl.ok(&[&["alert", "set", name, "--about", name, "--after", "1s"], &mail[..]].concat())
             .expect("declared");
     }
-    std::thread::spawn(move || greylisting_relay(&relay, &taken));
+    std::thread::spawn(move || greylisting_relay(&relay, 0, &taken));
     let create = |name| ctl.ok(&["service", "create", "--name", name, "--detach", "registry.example/web:1"]);
     create("first").expect("a service that waits for a node");
     let _unanswered = silent.accept().expect("the manager connects");
@@ -226,21 +228,32 @@ fn a_receiver_that_hangs_holds_no_other_up() {
     );
 }
 
-/// A mail server that puts `grey@` off once. Tells the recipients of each mail that it takes.
-fn greylisting_relay(listener: &TcpListener, taken: &mpsc::Sender<Vec<String>>) -> std::io::Result<()> {
-    let mut is_new = true;
+/// A mail server that puts `full@` off always, and `grey@` until it has taken so many mails. Tells
+/// the recipients and the subject of each mail that it takes.
+fn greylisting_relay(
+    listener: &TcpListener,
+    mut until: u32,
+    taken: &mpsc::Sender<String>,
+) -> std::io::Result<()> {
     for stream in listener.incoming() {
-        let (mut stream, mut to, mut is_data) = (stream?, Vec::new(), false);
+        let (mut stream, mut to, mut is_data) = (stream?, String::new(), false);
         stream.write_all(b"220 relay\r\n")?;
         for line in BufReader::new(stream.try_clone()?).lines() {
             let line = line?;
             let answer = match (&*line, line.strip_prefix("RCPT TO:")) {
                 (".", _) if taken.send(std::mem::take(&mut to)).is_err() => return Ok(()),
-                (".", _) => "250 taken",
-                _ if is_data => continue,
-                (_, Some(one)) if one.contains("grey@") && std::mem::take(&mut is_new) => "450 greylisted",
+                (".", _) => {
+                    until = until.saturating_sub(1);
+                    "250 taken"
+                }
+                _ if is_data => {
+                    to.extend(line.strip_prefix("Subject: [Orch]").and_then(|it| it.split(':').next()));
+                    continue;
+                }
+                (_, Some(one)) if one.contains("grey@") && until > 0 => "450 greylisted",
+                (_, Some(one)) if one.contains("full@") => "452 mailbox full",
                 (_, Some(one)) => {
-                    to.push(one.to_owned());
+                    to.push_str(one);
                     "250 well"
                 }
                 ("DATA", _) => "354 go on",
@@ -254,18 +267,20 @@ fn greylisting_relay(listener: &TcpListener, taken: &mpsc::Sender<Vec<String>>) 
 }
 
 #[test]
-fn recipient_that_is_greylisted_gets_the_mail_later_and_the_others_once() {
+fn recipient_that_is_greylisted_gets_its_mails_later_in_their_order_and_the_others_once() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let (ctl, (taken, mails)) = (cluster.ctl(), mpsc::channel());
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("smtp://{}", listener.local_addr().expect("bound"));
-    std::thread::spawn(move || greylisting_relay(&listener, &taken));
-    let who = ["--from", "orch@site.example", "--to", "grey@site.example", "--to", "it@site.example"];
+    std::thread::spawn(move || greylisting_relay(&listener, 2, &taken));
+    let who = ["--from=orch@x.example", "--to=grey@x.example", "--to=it@x.example", "--to=full@x.example"];
     ctl.ok(&[&["alert", "set", "it", "--mail", &url, "--after", "1s"], &who[..]].concat()).expect("declared");
-    ctl.ok(&["service", "create", "--name", "web", "--detach", MIMIC_1]).expect("it waits for a node");
-    for to in ["<it@site.example>", "<grey@site.example>"] {
-        assert_eq!(mails.recv_timeout(PATIENCE).expect("a mail"), [to]);
+    let next = || mails.recv_timeout(PATIENCE).expect("a mail");
+    for name in ["web", "db"] {
+        ctl.ok(&["service", "create", "--name", name, "--detach", MIMIC_1]).expect("it waits for a node");
+        assert_eq!(next(), format!("<it@x.example> {name}"));
     }
+    assert_eq!([next(), next()], ["<grey@x.example> web", "<grey@x.example> db"]);
     assert!(!ctl.ok(&["status"]).expect("a status").contains("alert it"));
 }
 
