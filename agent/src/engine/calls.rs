@@ -161,11 +161,16 @@ impl Engine {
     }
 
     async fn find(&self, images: &[String], binds: Vec<String>) -> Outcome {
+        let (devices, binds): (Vec<_>, Vec<_>) =
+            binds.into_iter().partition(|path| path.starts_with("/dev/"));
         if !binds.is_empty() {
             let look = places::within(binds.join(" or "), places::PATIENCE, move || places::exist(&binds));
             look.await.map_err(|message| EngineError { kind: EngineErrorKind::Other, message })??;
         }
         let client = self.client().await.map_err(using)?;
+        for device in &devices {
+            places::exists_for_engine(&client, device).await?;
+        }
         for image in images {
             self.reserve_image(image);
             match client.inspect_image(image).await {

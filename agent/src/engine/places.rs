@@ -13,13 +13,21 @@ use std::{
 };
 
 use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind};
+use bollard::{
+    Docker,
+    models::{ContainerCreateBody, HostConfig, Mount as DockerMount, MountType},
+    query_parameters::CreateContainerOptions,
+};
 use model::{
     container::{ContainerSpec, MountSource},
     policy::places::{clean, is_under, protected, system},
     session::BIND_MISSING,
 };
 
-use super::hold::{Holds, Place};
+use super::{
+    error::{Doing, sorted},
+    hold::{Holds, Place},
+};
 use crate::directory::{is_of_identity, managers};
 
 /// What a bind leads to.
@@ -112,6 +120,33 @@ pub(super) fn exist(binds: &[String]) -> Result<(), EngineError> {
     binds.iter().try_for_each(|source| open(source).map(drop))
 }
 
+/// Whether the engine sees a path; the agent's unit has a `/dev` of its own.
+///
+/// Docker looks at the mounts of a new container before it looks for its image, so with an image
+/// that cannot exist nothing is made. An engine that says nothing of the mount is believed to have
+/// it.
+pub(super) async fn exists_for_engine(client: &Docker, path: &str) -> Result<(), EngineError> {
+    let (source, target) = (Some(path.to_owned()), Some("/path".to_owned()));
+    let mounts =
+        Some(vec![DockerMount { typ: Some(MountType::BIND), source, target, ..DockerMount::default() }]);
+    let body = ContainerCreateBody {
+        image: Some(format!("sha256:{}", "0".repeat(64))),
+        host_config: Some(HostConfig { mounts, ..HostConfig::default() }),
+        ..ContainerCreateBody::default()
+    };
+    let answer = client.create_container(None::<CreateContainerOptions>, body).await;
+    let is_missing =
+        answer.is_err_and(|error| sorted(Doing::Create, &error).kind == EngineErrorKind::MountMissing);
+    if is_missing { Err(missing(path)) } else { Ok(()) }
+}
+
+fn missing(path: &str) -> EngineError {
+    EngineError {
+        kind: EngineErrorKind::MountMissing,
+        message: format!("{BIND_MISSING} on this node: {path}"),
+    }
+}
+
 /// `None`: it is left to the engine.
 fn open(source: &str) -> Result<Option<Place>, EngineError> {
     match Place::open(Path::new(source)) {
@@ -122,10 +157,7 @@ fn open(source: &str) -> Result<Option<Place>, EngineError> {
             Ok(None)
         }
         // Some engines would make an empty directory of it, and the service run without its data.
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let message = format!("{BIND_MISSING} on this node: {source}");
-            Err(EngineError { kind: EngineErrorKind::MountMissing, message })
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(missing(source)),
         Err(error) => Err(invalid(format!("cannot look where the mount {source} leads: {error}"))),
     }
 }

@@ -164,6 +164,11 @@ impl ContainerSpec {
         })
     }
 
+    /// The paths that its node must have: those that it mounts, and its devices'.
+    pub fn node_paths(&self) -> impl Iterator<Item = &str> {
+        self.binds().chain(self.security.devices.iter().map(|device| device.host.as_str()))
+    }
+
     /// Whether it mounts a volume of this name.
     pub fn has_volume(&self, name: &str) -> bool {
         self.volume_names().any(|own| own == name)

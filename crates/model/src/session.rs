@@ -526,8 +526,8 @@ pub struct FetchWish {
     /// Where it is from if its name tells no registry.
     #[serde(default)]
     pub registry: DefaultRegistry,
-    /// Paths that the task will mount: the fetch fails if the node lacks one. Older agents ignore
-    /// them.
+    /// Paths that the task will mount, and those of its devices: the fetch fails if the node lacks
+    /// one. Older agents ignore them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub binds: Vec<String>,
 }

@@ -351,6 +351,24 @@ fn stop_first_update_with_a_mistyped_path_stops_nothing() {
     assert_eq!(failed.code, 3, "{}", failed.all());
     assert!(failed.err.contains("/nowhere/at/all; create it"), "{}", failed.all());
     assert_eq!(running(), before, "no replica was touched");
+
+    place.ok(&["service", "rollback", "web"]);
+    place.ok(&[
+        "policy",
+        "set",
+        "web",
+        "--service",
+        "web",
+        "--grant-device",
+        "/dev/zero",
+        "--grant-device",
+        "/dev/ttyUSB77",
+    ]);
+    let failed = place.say(&["service", "update", "web", "--device", "/dev/ttyUSB77"]);
+    assert!(failed.code == 3 && failed.err.contains("on this node: /dev/ttyUSB77"), "{}", failed.all());
+    assert_eq!(running(), before, "nor for a device");
+    place.ok(&["service", "rollback", "web"]);
+    place.ok(&["service", "update", "web", "--device", "/dev/zero"]);
 }
 
 #[test]

@@ -8,8 +8,8 @@
 //! is stopped for an image that may never come. The successor then starts on the node that fetched,
 //! if there is room and its service is no better spread elsewhere.
 //!
-//! With the image a node looks for the paths that the successor will mount, so that a mistyped one
-//! fails the release in the same way.
+//! With the image a node looks for the paths that the successor will mount and for its devices, so
+//! that a mistyped one fails the release in the same way.
 //!
 //! A replica that a rollout has passed over, as on a workstation that was off, is held in the same
 //! way. There is no release to fail any more, so it runs on and its node is asked again and again.
@@ -82,7 +82,8 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
             let image = &service.spec.template.container.image;
             let why = match why.starts_with(BIND_MISSING) {
                 true => {
-                    format!("node {name}: {why}; create it, or constrain the service to nodes that have it")
+                    let mend = if why.contains(": /dev/") { "plug it in" } else { "create it" };
+                    format!("node {name}: {why}; {mend}, or constrain the service to nodes that have it")
                 }
                 false => format!("node {name} cannot fetch {image}: {why}"),
             };
@@ -123,7 +124,9 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     };
     let fetch = Fetch { service: service.id, template: rollout.target, begun: rollout.begun(), node };
     let is_mounted = |path: &str| {
-        service.template_of(old.template).is_some_and(|old| old.container.binds().any(|known| known == path))
+        service
+            .template_of(old.template)
+            .is_some_and(|old| old.container.node_paths().any(|known| known == path))
     };
     let is_new = || {
         image(old.template) != image(rollout.target) || !fetch.binds(pass.store).into_iter().all(is_mounted)

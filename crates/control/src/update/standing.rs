@@ -454,7 +454,12 @@ impl<'a> Standing<'a> {
         // Whoever resumes a rollout has mended what they were about.
         let is_anew = service.rollout.as_ref().is_none_or(|rollout| rollout.resumed <= Some(task.created));
         if rejections >= MAX_REJECTIONS && is_anew {
-            return Some(format!("{} was rejected {}{message}", place(), words::times(rejections)));
+            let had_spare = service.spec.update.order == UpdateOrder::Auto && !task.devices.is_empty();
+            let hint = match had_spare && message.contains("device") {
+                true => "; with --update-order stop-first it can have the old replica's device",
+                false => "",
+            };
+            return Some(format!("{} was rejected {}{message}{hint}", place(), words::times(rejections)));
         }
         if let Some(early) = self.early_end(pass, service, task) {
             return Some(early);
