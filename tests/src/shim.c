@@ -24,16 +24,16 @@ struct orders {
 static const volatile struct orders none;
 static const volatile struct orders *orders = &none;
 
-__attribute__((constructor)) static void map_orders(void) {
+[[gnu::constructor]] static void map_orders() {
     const char *path = getenv("ORCH_SHIM");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0) return;
-    void *mapped = mmap(0, sizeof(struct orders), PROT_READ, MAP_SHARED, file, 0);
+    void *mapped = mmap(nullptr, sizeof(struct orders), PROT_READ, MAP_SHARED, file, 0);
     if (mapped != MAP_FAILED) orders = mapped;
     close(file);
 }
 
-static int refused(void) {
+static bool refused() {
     while (orders->sync == 2) usleep(1000);
     if (orders->sync) errno = EIO;
     return orders->sync != 0;

@@ -31,12 +31,12 @@ impl Shim {
     /// Compiles the library into `dir` and returns where it is.
     ///
     /// # Errors
-    /// There is no gcc.
+    /// There is no gcc that knows C23.
     pub fn compile(dir: &Path) -> Result<PathBuf> {
         let (source, library) = (dir.join("shim.c"), dir.join("shim.so"));
         std::fs::write(&source, SOURCE)?;
         let mut gcc = Command::new("gcc");
-        run(gcc.args(["-O1", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
+        run(gcc.args(["-std=gnu23", "-O1", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
         Ok(library)
     }
 

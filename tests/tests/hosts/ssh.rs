@@ -14,7 +14,7 @@ use tests::site::{Site, release, version};
 use tests::wait;
 
 /// As the test of the collection has it.
-const ANSIBLE: &str = "ansible-core==2.19.15";
+const ANSIBLE: &str = "ansible-core==2.22.1";
 
 /// A program that says that it is of a version, and does nothing else.
 const BROKEN: &str =

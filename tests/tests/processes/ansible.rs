@@ -12,7 +12,7 @@ use tests::python::packages;
 use tests::require::{Need, can_run};
 
 /// The newest for Debian 12's Python when this was written.
-const ANSIBLE: &str = "ansible-core==2.19.15";
+const ANSIBLE: &str = "ansible-core==2.22.1";
 
 #[test]
 fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {

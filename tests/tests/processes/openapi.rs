@@ -14,7 +14,7 @@ use tests::require::{Need, can_run};
 use super::PATIENCE;
 
 /// The newest when this was written. Hypothesis chooses the requests: another version chooses others.
-const SCHEMATHESIS: &[&str] = &["schemathesis==4.32.5", "hypothesis==6.177.1"];
+const SCHEMATHESIS: &[&str] = &["schemathesis==4.32.5", "hypothesis==6.179.0"];
 /// With HTTP/2 for its clients.
 const GENERATOR: &[&str] = &["openapi-python-client==0.29.1", "h2==4.4.1"];
 /// Requests of each call.

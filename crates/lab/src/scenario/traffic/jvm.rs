@@ -20,11 +20,14 @@ use super::{Beside, NETWORK, SERVICE};
 
 const IMAGE: &str = "orch/jvm:1";
 const CLIENT: &str = "jvm";
+/// The oldest version that compiles the source.
+pub const JAVA: u32 = 25;
 const SOURCE: &str = include_str!("Asks.java");
 
 /// Whether this machine has what the image is made of.
 pub fn can_be_made() -> bool {
-    ["javac", "jlink"].iter().all(|tool| call(tool, &["--version"]).is_ok())
+    let is_new = |said: String| said.split(['.', '-', '\n']).next()?.parse::<u32>().ok().map(|it| it >= JAVA);
+    call("javac", &["--version"]).is_ok() && call("jlink", &["--version"]).ok().and_then(is_new) == Some(true)
 }
 
 /// A JVM that has begun to ask.

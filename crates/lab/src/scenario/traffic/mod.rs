@@ -102,7 +102,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let wanted = |case: &&Case| options.only.as_ref().is_none_or(|only| case.name.contains(only));
     for case in CASES.iter().filter(wanted) {
         if case.name.contains("JVM") && !jvm::can_be_made() {
-            println!("{:<40} not run: this machine has no JDK (javac, jlink)", case.name);
+            println!("{:<40} not run: this machine has no JDK {} (javac, jlink)", case.name, jvm::JAVA);
             continue;
         }
         let (outcome, beside) = live_through(&cluster, case, options).with_context(|| case.name)?;
