@@ -11,11 +11,11 @@ use std::{
 };
 
 use model::container::Protocol;
+use netlink_packet_core::Nla as _;
 use netlink_packet_sock_diag::{
     constants::{AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP},
     inet::{InetResponse, StateFlags, nlas::Nla},
 };
-use rtnetlink::packet_core::Nla as _;
 
 use crate::sock_diag;
 

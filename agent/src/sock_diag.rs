@@ -2,16 +2,18 @@
 
 use std::{io, net::SocketAddr, time::Duration};
 
+use netlink_packet_core::{
+    NLM_F_DUMP, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_sock_diag::{
     SockDiagMessage,
     constants::{AF_INET, AF_INET6, IPPROTO_TCP},
     inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags, nlas::Nla},
 };
-use rtnetlink::{
-    packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload},
-    sys::{Socket, protocols::NETLINK_SOCK_DIAG},
-};
+use rtnetlink::sys::Socket;
 
+/// Of linux/netlink.h.
+const NETLINK_SOCK_DIAG: i32 = 4;
 /// `INET_DIAG_NOCOOKIE`: the socket with these addresses, whichever it is.
 const ANY_COOKIE: [u8; 8] = [0xff; 8];
 /// Where `tcpi_last_data_recv` and `tcpi_last_ack_recv` are in `tcp_info` of linux/tcp.h:

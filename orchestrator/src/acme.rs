@@ -261,7 +261,7 @@ impl HttpClient for Http {
         let client = self.0.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            let body = body.collect().await.map_err(|error| Error::Other(error.into()))?.to_bytes();
+            let Ok(body) = body.collect().await.map(|body| body.to_bytes());
             let request = client.request(head.method, head.uri.to_string()).headers(head.headers).body(body);
             let answer = https::ask(request.timeout(ANSWER), MAX_ANSWER).await;
             let answer = answer.map_err(|error| Error::Other(error.into()))?;

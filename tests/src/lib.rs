@@ -62,3 +62,6 @@ pub mod workload;
 pub mod wrong_tokens;
 
 pub use host_packages as packages;
+
+// Only for its features, which proptest asks for too: imbl, and all above it, is compiled once.
+use rand_core as _;

@@ -283,7 +283,7 @@ fn hashed(user: &str, password: &str) -> Result<String> {
 
 /// Makes an authority and a certificate for `host`; the path of the authority's certificate.
 pub(crate) fn certify(dir: &Path, host: Ipv4Addr) -> Result<PathBuf> {
-    let authority_key = rcgen::KeyPair::generate()?;
+    let authority_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut authority = rcgen::CertificateParams::default();
     authority.distinguished_name.push(rcgen::DnType::CommonName, "The laboratory's registries");
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -293,7 +293,7 @@ pub(crate) fn certify(dir: &Path, host: Ipv4Addr) -> Result<PathBuf> {
     let file = dir.join("authority.pem");
     fs::write(&file, certificate.pem())?;
     let issuer = rcgen::Issuer::new(authority, authority_key);
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let leaf = rcgen::CertificateParams::new(vec![host.to_string()])?.signed_by(&key, &issuer)?;
     fs::write(dir.join("certificate.pem"), leaf.pem())?;
     fs::write(dir.join("key.pem"), key.serialize_pem())?;

@@ -78,7 +78,7 @@ fn pipeline(config: &Config, cause: &Cause) -> String {
                 rules.iter().find(|rule| rule["if"].as_str().is_none_or(|text| holds(text, cause)))
             }
             // Jobs without rules are for branches and tags.
-            None => Some(&automatic).filter(|_| cause != MERGE_REQUEST),
+            None => (cause != MERGE_REQUEST).then_some(&automatic),
         };
         match rule.map(|rule| (rule["when"].as_str().unwrap_or("on_success"), &rule["allow_failure"])) {
             None | Some(("never", _)) => {}

@@ -13,8 +13,8 @@ use bollard::{
     errors::Error as DockerError,
     models::{ImageInspect, Mount as DockerMount},
     query_parameters::{
-        CreateContainerOptionsBuilder, CreateImageOptionsBuilder, ListContainersOptionsBuilder,
-        RemoveContainerOptionsBuilder, StopContainerOptionsBuilder,
+        CreateContainerOptionsBuilder, CreateImageOptionsBuilder, InspectImageOptions,
+        ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, StopContainerOptionsBuilder,
     },
 };
 use futures_util::TryStreamExt;
@@ -112,7 +112,8 @@ impl Engine {
         };
         let client = self.client().await.map_err(pulling)?;
         self.reserve_image(image);
-        let before = client.inspect_image(image).await.ok().map(|found| found.id);
+        let before =
+            client.inspect_image(image, None::<InspectImageOptions>).await.ok().map(|found| found.id);
         let was_here = before.is_some();
         self.make_room().await;
         if let Some((source, directory)) = from.zip(self.agent_directory()).filter(|_| !was_here)
@@ -153,7 +154,10 @@ impl Engine {
         // The tag has moved, and what it meant is now known by its id alone.
         if let Some(images) = self.0.images.as_ref().filter(|images| images.fetched_as(image).is_some())
             && let Some(old) = before.flatten()
-            && client.inspect_image(image).await.is_ok_and(|now| now.id.as_ref() != Some(&old))
+            && client
+                .inspect_image(image, None::<InspectImageOptions>)
+                .await
+                .is_ok_and(|now| now.id.as_ref() != Some(&old))
         {
             images.fetched(&old).await;
         }
@@ -173,7 +177,7 @@ impl Engine {
         }
         for image in images {
             self.reserve_image(image);
-            match client.inspect_image(image).await {
+            match client.inspect_image(image, None::<InspectImageOptions>).await {
                 Ok(_) => return Ok(OpOutcome::Found(true)),
                 Err(error) => match sorted(Doing::Use, &error) {
                     error if error.kind == EngineErrorKind::NotFound => {}
@@ -320,7 +324,8 @@ impl Engine {
         let digest = ImageName::parse(&request.spec.image).filter(ImageName::is_digest);
         let digest = digest.map_or("no digest", |name| name.reference);
         let client = self.client().await.map_err(creating)?;
-        let image = client.inspect_image(&request.image).await.map_err(creating)?;
+        let image =
+            client.inspect_image(&request.image, None::<InspectImageOptions>).await.map_err(creating)?;
         let known = image.repo_digests.unwrap_or_default();
         if known.iter().any(|known| known.split_once('@').is_some_and(|(_, known)| known == digest)) {
             return Ok(());
@@ -418,7 +423,7 @@ impl Engine {
         let seconds = i32::try_from(create::whole_seconds(grace)).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::new().t(seconds);
         tokio::select! {
-            stopped = client.stop_container(container, Some(options.build())) => stopped.map_err(using)?,
+            stopped = client.stop_container(container, Some(options.build())) => stopped.map(drop).map_err(using)?,
             () = self.note_signal(&client, container), if before.is_none() => {}
         }
         if let Some(images) = &self.0.images
@@ -510,7 +515,7 @@ impl Engine {
             return Ok(ImagePin::Digest(image.to_owned()));
         }
         let client = self.client().await.map_err(using)?;
-        let local = match client.inspect_image(image).await {
+        let local = match client.inspect_image(image, None::<InspectImageOptions>).await {
             Ok(local) => Some(local),
             Err(error) => match using(error) {
                 error if error.kind == EngineErrorKind::NotFound => None,

@@ -13,7 +13,6 @@ use std::{
 use agent_core::engine::EngineErrorKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bollard::auth::DockerCredentials;
-use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 
 /// Docker's own name for the registry of images without one.
@@ -134,17 +133,6 @@ impl DockerConfig {
                 }
             },
         }
-    }
-}
-
-/// Rewrites the login of a request in base64url. bollard writes plain base64, and an engine that
-/// meets `+` or `/` there goes on without a login (`findings/bollard-spoils-some-logins.sh`).
-pub(super) fn make_readable(headers: &mut HeaderMap) {
-    if let Some(login) = headers.get_mut("x-registry-auth")
-        && let Ok(text) = login.to_str()
-        && let Ok(readable) = HeaderValue::from_str(&text.replace('+', "-").replace('/', "_"))
-    {
-        *login = readable;
     }
 }
 

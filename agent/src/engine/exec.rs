@@ -6,7 +6,7 @@ use agent_core::engine::EngineError;
 use bollard::{
     container::LogOutput,
     errors::Error as DockerError,
-    exec::{CreateExecOptions, StartExecResults},
+    exec::{CreateExecOptions, StartExecOptions, StartExecResults},
 };
 use futures_util::StreamExt;
 use tokio::{runtime::Handle, time::sleep};
@@ -94,7 +94,9 @@ impl Engine {
         };
         let id = client.create_exec(container, options).await?.id;
         let mut abandoned = Abandoned((!runs_on).then(|| (self.clone(), container.to_owned(), id.clone())));
-        if let StartExecResults::Attached { mut output, .. } = client.start_exec(&id, None).await? {
+        // Without options bollard would first ask the engine whether it has a terminal.
+        let started = client.start_exec(&id, Some(StartExecOptions::default())).await?;
+        if let StartExecResults::Attached { mut output, .. } = started {
             while let Some(piece) = output.next().await {
                 let piece: LogOutput = piece?;
                 printed.extend_from_slice(&piece.into_bytes());

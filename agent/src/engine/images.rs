@@ -17,7 +17,7 @@ use agent_core::labels::{PREVIOUS_IMAGE, SERVICE_NAME};
 use bollard::{
     errors::Error as DockerError,
     models::ContainerSummary,
-    query_parameters::{ListContainersOptionsBuilder, RemoveImageOptions},
+    query_parameters::{InspectImageOptions, ListContainersOptionsBuilder, RemoveImageOptions},
 };
 use model::registry::full_name;
 
@@ -184,7 +184,7 @@ impl Engine {
             containers.into_iter().filter_map(|container| container.image_id).collect();
         let known: Vec<String> = images.wanted().keys().cloned().collect();
         for image in known {
-            match client.inspect_image(&image).await {
+            match client.inspect_image(&image, None::<InspectImageOptions>).await {
                 Ok(found) => {
                     let has_container = found.id.as_ref().is_some_and(|id| ids.contains(id));
                     // It is used now. Its stop would note that, but the next release may come before

@@ -9,8 +9,8 @@
 //! loads images, `share` gives images to other nodes and takes theirs, `volumes` knows where those
 //! of volumes lie, `predecessor` who else still writes to them, `verifier` makes containers in
 //! which backups are verified, `docker_api` gives them a socket of the managers. But for the streams
-//! that `raw` reads, everything goes through bollard, whose traps are: it names no API version in
-//! its calls, its timeout is per client, and its streams end with the engine.
+//! that `raw` reads, everything goes through bollard, whose traps are: its timeout is per client,
+//! and its streams end with the engine.
 
 mod archive;
 mod attach;
@@ -185,14 +185,11 @@ impl Engine {
             None => Docker::connect_with_http(address, CLIENT_TIMEOUT_S, API_DEFAULT_VERSION)?,
         };
         let client = client.negotiate_version().await?;
-        // A call without a version is answered in the engine's newest one, which may be beyond our
-        // types (findings/bollard-sends-no-api-version.sh). With older engines that is the
-        // negotiated one anyway, and such a call also passes after the engine's upgrade.
-        let names_version = client.client_version() == *API_DEFAULT_VERSION;
-        let client = client.with_request_modifier(move |mut request| {
-            credentials::make_readable(request.headers_mut());
-            if names_version { with_version(request) } else { request }
-        });
+        // A call without a version is answered in the engine's newest one. With an engine that is
+        // older than our types that is the negotiated one, and such a call also passes right after
+        // an upgrade to an engine that refuses the old version.
+        let is_older = client.client_version() < *API_DEFAULT_VERSION;
+        let client = if is_older { client.with_request_modifier(without_version) } else { client };
         *self.negotiated() = Some(client.clone());
         Ok(client)
     }
@@ -231,11 +228,13 @@ impl Engine {
     }
 }
 
-/// Puts the newest version of the API that we know before a request's path.
-fn with_version(mut request: BollardRequest) -> BollardRequest {
+/// Takes the version of the API, such as `/v1.41`, from before a request's path.
+fn without_version(mut request: BollardRequest) -> BollardRequest {
     let mut parts = request.uri().clone().into_parts();
-    let path = parts.path_and_query.map(|path| format!("/v{API_DEFAULT_VERSION}{path}"));
-    parts.path_and_query = path.and_then(|path| path.parse().ok());
+    parts.path_and_query = parts.path_and_query.and_then(|path| {
+        let rest = path.as_str().strip_prefix("/v1.")?;
+        rest.trim_start_matches(|it: char| it.is_ascii_digit()).parse().ok()
+    });
     if let Ok(uri) = http::Uri::from_parts(parts) {
         *request.uri_mut() = uri;
     }

@@ -1,5 +1,6 @@
 //! Images as other nodes give and get them.
 
+use bollard::query_parameters::{ExportImageOptions, InspectImageOptions};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 
@@ -20,7 +21,7 @@ impl Engine {
             return Err("this node has not fetched it".to_owned());
         };
         let client = self.client().await.map_err(words)?;
-        let id = client.inspect_image(&image).await.map_err(words)?.id;
+        let id = client.inspect_image(&image, None::<InspectImageOptions>).await.map_err(words)?.id;
         let id = id.ok_or_else(|| "the engine tells no id".to_owned())?;
         Ok(Offer { id, as_published: self.keeps_published_layers().await? })
     }
@@ -31,7 +32,14 @@ impl Engine {
     /// The engine cannot be asked; in words.
     pub async fn has_use_for(&self, offer: &Offer) -> Result<bool, String> {
         // It came already, and the pull after it failed.
-        if self.client().await.map_err(words)?.inspect_image(&offer.id).await.is_ok() {
+        if self
+            .client()
+            .await
+            .map_err(words)?
+            .inspect_image(&offer.id, None::<InspectImageOptions>)
+            .await
+            .is_ok()
+        {
             return Ok(false);
         }
         Ok(offer.as_published || !self.keeps_published_layers().await?)
@@ -46,7 +54,7 @@ impl Engine {
         id: &str,
     ) -> Result<impl Stream<Item = Result<Bytes, String>> + Send + use<>, String> {
         let client = self.client().await.map_err(words)?;
-        Ok(client.export_image(id).map(|piece| piece.map_err(words)))
+        Ok(client.export_image(id, None::<ExportImageOptions>).map(|piece| piece.map_err(words)))
     }
 
     async fn keeps_published_layers(&self) -> Result<bool, String> {

@@ -105,7 +105,7 @@ impl Engine {
     pub async fn start_verifier(&self, verifier: &Verifier) -> Result<(), String> {
         let failed = |error| sorted(Doing::Use, &error).message;
         let client = self.client().await.map_err(failed)?;
-        client.start_container(&verifier.container, None).await.map_err(failed)
+        client.start_container(&verifier.container, None).await.map(drop).map_err(failed)
     }
 
     /// Removes a verifier with its volumes, if there is one.

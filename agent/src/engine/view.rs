@@ -120,18 +120,21 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
             let message = "its container was removed before it started".to_owned();
             ContainerStatus::Ended { exit: Exit { code: -1, oom: false, message }, ran: Duration::ZERO }
         }
-        Status::EXITED | Status::DEAD | Status::REMOVING | Status::STOPPING | Status::EMPTY => {
-            ContainerStatus::Ended {
-                exit: Exit {
-                    code: state.exit_code.unwrap_or_default(),
-                    oom: state.oom_killed.unwrap_or_default(),
-                    message: String::new(),
-                },
-                ran: started
-                    .zip(finished)
-                    .map_or(Duration::ZERO, |(started, finished)| between(started, finished)),
-            }
-        }
+        Status::EXITED
+        | Status::DEAD
+        | Status::REMOVING
+        | Status::STOPPING
+        | Status::STOPPED
+        | Status::EMPTY => ContainerStatus::Ended {
+            exit: Exit {
+                code: state.exit_code.unwrap_or_default(),
+                oom: state.oom_killed.unwrap_or_default(),
+                message: String::new(),
+            },
+            ran: started
+                .zip(finished)
+                .map_or(Duration::ZERO, |(started, finished)| between(started, finished)),
+        },
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::net::Ipv4Addr;
 
-use futures_util::TryStreamExt;
+use futures_util::StreamExt;
 use model::{network::AddressPool, route::NetworkRoute};
 use rtnetlink::{
     Error, Handle, LinkBridge, LinkUnspec, RouteMessageBuilder, new_connection,
-    packet_route::link::LinkAttribute,
     packet_route::route::{
         RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
     },
+    packet_route::{self, link::LinkAttribute},
+    proto::NetlinkProtoError,
 };
 use rustix::{
     io::Errno,
@@ -22,13 +23,15 @@ use super::{REMEDY, STILL_TAKEN, plan};
 const NO_LINK: u32 = 0;
 /// The table that says what is this host itself.
 const LOCAL_TABLE: u32 = 255;
+/// How often the routes are asked for while they keep changing.
+const MAX_DUMPS: u32 = 5;
 /// `NET_ADDR_SET` of linux/netdevice.h, as sysfs shows it.
 const ADDRESS_IS_SET: &str = "3";
 
 /// The kernel's network configuration of this process's namespace.
 pub struct Kernel {
     handle: Handle,
-    connection: tokio::task::JoinHandle<()>,
+    connection: tokio::task::AbortHandle,
 }
 
 impl Drop for Kernel {
@@ -40,7 +43,7 @@ impl Drop for Kernel {
 impl Kernel {
     pub fn open() -> Result<Self, String> {
         let (connection, handle, _) = new_connection().map_err(|error| format!("netlink: {error}"))?;
-        Ok(Self { handle, connection: tokio::spawn(connection) })
+        Ok(Self { handle, connection: tokio::spawn(connection).abort_handle() })
     }
 
     /// The bridge of this name, up, made when it is missing; its index. It gets the alias if it
@@ -60,7 +63,7 @@ impl Kernel {
                 index(name)?.ok_or_else(|| format!("bridge {name} went as soon as it was made"))?
             }
         };
-        let mut link = LinkUnspec::new_with_index(index).up().build();
+        let mut link = LinkUnspec::new_with_ifindex(index).up().build();
         // Not at every check: each setting of it wakes all programs that watch links.
         link.attributes.extend(lacks_alias(name).then_some(LinkAttribute::IfAlias(alias)));
         link.attributes.extend(changeable_address(name).map(LinkAttribute::Address));
@@ -74,7 +77,7 @@ impl Kernel {
             Some(index) => self
                 .handle
                 .link()
-                .del(index)
+                .del_ifindex(index)
                 .execute()
                 .await
                 .map_err(|error| format!("bridge {name}: {error}")),
@@ -84,7 +87,7 @@ impl Kernel {
 
     /// Puts a port on a bridge, up. That its container has ended meanwhile is no error.
     pub async fn attach(&self, port: u32, bridge: u32) -> Result<(), String> {
-        let link = LinkUnspec::new_with_index(port).controller(bridge).up().build();
+        let link = LinkUnspec::new_with_ifindex(port).controller(bridge).up().build();
         match self.handle.link().set(link).execute().await {
             Err(error) if !is(&error, Errno::NODEV) => Err(error.to_string()),
             _ => Ok(()),
@@ -95,7 +98,7 @@ impl Kernel {
     /// when it starts; a network manager may flush it.
     pub async fn gateway(&self, network: &NetworkRoute, bridge: u32) -> Result<(), String> {
         let gateway = network.gateway();
-        match self.handle.address().add(bridge, gateway.into(), plan::LENGTH).execute().await {
+        match self.handle.address().add_ip(bridge, gateway.into(), plan::LENGTH).execute().await {
             Err(error) if !is(&error, Errno::EXIST) => Err(format!("address {gateway}: {error}")),
             _ => Ok(()),
         }
@@ -104,14 +107,14 @@ impl Kernel {
     /// Everything of the network but the node's own part is this host, on its bridge.
     pub async fn routes(&self, network: &NetworkRoute, bridge: u32) -> Result<(), String> {
         for (base, length) in plan::elsewhere(network) {
-            let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
                 .destination_prefix(base, length)
                 .output_interface(bridge)
                 .table_id(LOCAL_TABLE)
                 .kind(RouteType::Local)
                 .scope(RouteScope::Host)
                 .build();
-            let set = self.handle.route().add(route).replace().execute().await;
+            let set = self.handle.route().replace(route).execute().await;
             set.map_err(|error| format!("route to {base}/{length}: {error}"))?;
         }
         Ok(())
@@ -119,10 +122,8 @@ impl Kernel {
 
     /// What this machine reaches by other ways of a pool's addresses. To be asked before it has any of the pool's networks.
     pub async fn overlaps(&self, pool: &AddressPool) -> Result<Vec<(Ipv4Addr, u8)>, String> {
-        let all = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let mut routes = self.handle.route().get(all).execute();
         let mut found = Vec::new();
-        while let Some(route) = routes.try_next().await.map_err(|error| format!("routes: {error}"))? {
+        for route in self.all_routes().await? {
             found.extend(
                 foreign(&route, NO_LINK)
                     .filter(|(base, length)| lies_in(pool, *base, *length, is_connected(&route))),
@@ -139,9 +140,7 @@ impl Kernel {
         bridge: Option<u32>,
         own: impl Fn() -> Vec<String>,
     ) -> Result<(), String> {
-        let all = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let mut routes = self.handle.route().get(all).execute();
-        while let Some(route) = routes.try_next().await.map_err(|error| format!("routes: {error}"))? {
+        for route in self.all_routes().await? {
             if let Some((base, length)) = foreign(&route, bridge.unwrap_or(NO_LINK))
                 && clashes(network.base, base, length, is_connected(&route))
             {
@@ -163,6 +162,27 @@ impl Kernel {
         }
         Ok(())
     }
+
+    /// Those of IPv4, in all tables.
+    async fn all_routes(&self) -> Result<Vec<RouteMessage>, String> {
+        let dump = || self.handle.route().dump().match_family(packet_route::AddressFamily::Inet).execute();
+        let mut tries = 1..MAX_DUMPS;
+        loop {
+            match readable(dump().collect().await) {
+                // They have changed meanwhile.
+                Err(Error::IncompleteDump) if tries.next().is_some() => {}
+                routes => return routes.map_err(|error| format!("routes: {error}")),
+            }
+        }
+    }
+}
+
+/// A route that the netlink library cannot read must not keep a machine out of all networks.
+fn readable(dump: Vec<Result<RouteMessage, Error>>) -> Result<Vec<RouteMessage>, Error> {
+    let is_unread = |route: &_| {
+        matches!(route, Err(Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { .. })))
+    };
+    dump.into_iter().filter(|route| !is_unread(route)).collect()
 }
 
 /// Whether addresses are among those of a pool, so that some of its networks could not be made here.
@@ -230,12 +250,21 @@ fn clashes(network: Ipv4Addr, base: Ipv4Addr, length: u8, connected: bool) -> bo
 }
 
 fn is(error: &Error, number: Errno) -> bool {
-    matches!(error, Error::NetlinkError(error) if error.raw_code() == -number.raw_os_error())
+    matches!(error, Error::NetlinkError(error) if error.code == -number.raw_os_error())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_route_that_cannot_be_read_hides_no_other() {
+        let (header, source) = (Default::default(), rtnetlink::sys::SocketAddr::new(0, 0));
+        let unread = NetlinkProtoError::MalformedMessage { header, source, error: "too new".into() };
+        let dump = vec![Err(Error::NetlinkProtoError(unread)), Ok(RouteMessage::default())];
+        assert_eq!(readable(dump).unwrap().len(), 1);
+        assert!(readable(vec![Ok(RouteMessage::default()), Err(Error::IncompleteDump)]).is_err());
+    }
 
     #[test]
     fn a_route_into_a_tunnel_is_no_subnet_of_this_machine() {

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 
 use rtnetlink::{
     LinkUnspec,
-    packet_core::{NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NlasIterator},
+    packet_core::{Emitable as _, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NlasIterator},
     packet_route::{RouteNetlinkMessage, link::LinkAttribute},
-    sys::{Socket, protocols::NETLINK_ROUTE},
+    sys::Socket,
 };
 
 use super::kernel;
 
-// Of linux/rtnetlink.h and linux/if_link.h.
+// Of linux/netlink.h, linux/rtnetlink.h and linux/if_link.h.
+const NETLINK_ROUTE: i32 = 0;
 const RTM_NEWLINK: u16 = 16;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_LINK: u16 = 5;
@@ -48,21 +49,20 @@ fn peer_address(port: u32) -> Option<String> {
 /// Those of a link, as bytes: the kernel tells more of one than the netlink library reads. Does not
 /// wait: the kernel answers while it is asked.
 fn attributes(index: u32, namespace: Option<i32>) -> Option<BTreeMap<u16, Vec<u8>>> {
-    let mut link = LinkUnspec::new_with_index(index).build();
-    link.attributes.extend(namespace.map(LinkAttribute::IfNetnsId));
+    let mut link = LinkUnspec::new_with_ifindex(index).build();
+    link.attributes.extend(namespace.map(LinkAttribute::IfNetNsId));
     let mut message = NetlinkMessage::from(RouteNetlinkMessage::GetLink(link));
     message.header.flags = NLM_F_REQUEST;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).ok()?;
 
     let socket = Socket::new(NETLINK_ROUTE).ok()?;
     socket.send(&bytes, 0).ok()?;
     let (bytes, _) = socket.recv_from_full().ok()?;
-    let answer = NetlinkBuffer::new_checked(bytes.as_slice()).ok()?;
+    let answer = NetlinkBuffer::new(bytes.as_slice()).ok()?;
     if answer.message_type() != RTM_NEWLINK {
         return None;
     }
-    let all = NlasIterator::new(answer.payload().get(LINK_HEADER..)?).flatten();
-    Some(all.map(|attribute| (attribute.kind(), attribute.value().to_vec())).collect())
+    let all = NlasIterator::new(answer.payload().get(LINK_HEADER..)?).ok()?;
+    Some(all.map(|attribute| (attribute.kind_bare(), attribute.value().to_vec())).collect())
 }

@@ -1,5 +1,7 @@
 //! Answers that go on: events that resume by themselves, logs that end, programs that are talked to.
 
+#![expect(clippy::result_large_err, reason = "a stream is opened once")]
+
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;

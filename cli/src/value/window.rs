@@ -32,7 +32,7 @@ pub fn time(text: &str, zone: &TimeZone) -> Result<Timestamp, Wrong> {
     }
     let wrong = || format!("\"{text}\" is no time; write such as 2026-11-23T08:00");
     let time = text.parse::<DateTime>().map_err(|_| wrong())?;
-    Ok(time.to_zoned(zone.clone()).map_err(|_| wrong())?.timestamp())
+    Ok(time.to_zoned_datetime(zone.clone()).map_err(|_| wrong())?.timestamp())
 }
 
 /// A duration, or how long ago a time is by this machine's clock and zone, and `margin` seconds
@@ -98,13 +98,13 @@ pub fn weekly(text: &str, weeks: u32, zone: &TimeZone, now: Timestamp) -> Result
     let (from, until) = text.split_once('-').ok_or_else(wrong)?;
     let (from, until) = (moment(from).ok_or_else(wrong)?, moment(until).ok_or_else(wrong)?);
     let wraps = until <= from;
-    let monday = now.to_zoned(zone.clone()).date();
+    let monday = now.to_zoned_datetime(zone.clone()).date();
     let monday = monday
         .checked_sub(i64::from(monday.weekday().to_monday_zero_offset()).days())
         .map_err(|_| wrong())?;
     let at = |week: i64, (day, time): (i64, Time)| {
         let date = monday.checked_add((7 * week + day).days()).ok()?;
-        Some(point(date.to_datetime(time).to_zoned(zone.clone()).ok()?.timestamp()))
+        Some(point(date.to_datetime(time).to_zoned_datetime(zone.clone()).ok()?.timestamp()))
     };
     // The one that began last week may still be open.
     let windows = (-1..i64::from(weeks))

@@ -209,6 +209,7 @@ fn recipients(to: &SealTo) -> Result<Vec<Box<dyn Recipient>>, SealError> {
                 if key.contains("AGE-SECRET-KEY-") {
                     return Err(SealError::PrivateKey);
                 }
+                #[expect(deprecated, reason = "Debian's age-keygen makes no other keys")]
                 let read: Result<age::x25519::Recipient, _> = key.parse();
                 read.map(|read| Box::new(read) as _).map_err(|_| SealError::Recipient(key.clone()))
             };
@@ -264,6 +265,7 @@ mod tests {
         file
     }
 
+    #[expect(deprecated, reason = "such keys are the usual ones")]
     fn pair() -> (SealTo, Opener) {
         let key = age::x25519::Identity::generate();
         let text = Zeroizing::new(format!("# a comment\n{}\n", key.to_string().expose_secret()));

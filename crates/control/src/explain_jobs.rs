@@ -142,7 +142,7 @@ fn local(at: ClusterTime, zone: &str) -> String {
     let stamp = i64::try_from(at.0).ok().and_then(|micros| Timestamp::from_microsecond(micros).ok());
     let zone = TimeZoneDatabase::bundled().get(zone);
     match (stamp, zone) {
-        (Some(stamp), Ok(zone)) => stamp.to_zoned(zone).strftime("%Y-%m-%d %H:%M %Z").to_string(),
+        (Some(stamp), Ok(zone)) => stamp.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M %Z").to_string(),
         _ => at.to_string(),
     }
 }

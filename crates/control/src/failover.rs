@@ -302,7 +302,7 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
 
 /// That the lost node's data seems to be back, which is newer than any backup.
 fn newer_data(store: &Store, service: &Service, lost: &Lost) -> Option<String> {
-    let volume = Some(&lost.volume).filter(|_| lost.to.of_peer().is_none())?;
+    let volume = lost.to.of_peer().is_none().then_some(&lost.volume)?;
     let found = home::joined_again(store, service, lost.node, volume)?;
     Some(format!("{found}; a backup takes over once that volume is removed"))
 }

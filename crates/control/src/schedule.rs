@@ -14,15 +14,13 @@
 use cronexpr::{Crontab, FallbackTimezoneOption, MakeTimestamp, ParseOptions};
 use jiff::{
     Timestamp,
-    civil::{Date, DateTime, date},
+    civil::DateTime,
     tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase},
 };
 use model::time::ClusterTime;
 
 /// Looks at so many readings for one that comes: most of a day of minutes may be left out or come twice.
 const MAX_READINGS: usize = 2_000;
-/// Years in which a reading is looked for, as the library does.
-const YEARS: usize = 4;
 /// The library knows them by their first three letters only.
 const LONG_NAMES: &str = "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY \
     JANUARY FEBRUARY MARCH APRIL JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER";
@@ -30,8 +28,6 @@ const LONG_NAMES: &str = "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUND
 /// A schedule in a time zone.
 pub struct Schedule {
     readings: Crontab,
-    /// The same days and times in March, if the schedule has a last day (`L`) in December.
-    december: Option<Crontab>,
     zone: TimeZone,
     /// Every hour that passes counts, whatever it is called.
     by_interval: bool,
@@ -76,25 +72,16 @@ impl Schedule {
         // As Kubernetes has it.
         let [day, weekday] = [day, weekday].map(|field| if field == "?" { "*" } else { field });
         let weekday = weekday.split(',').map(with_sunday_last).collect::<Vec<_>>().join(",");
-        let weekday = weekday.as_str();
         let mut options = ParseOptions::default();
         options.fallback_timezone_option = FallbackTimezoneOption::UTC;
-        let parse = |fields: &[&str]| {
-            cronexpr::parse_crontab_with(&fields.join(" "), options)
-                .map_err(|error| wrong(error.to_string().replace('\n', " ")))
-        };
-        let readings = parse(&[minute, hour, day, month, weekday])?;
-        let has_last = day.contains('L') || weekday.contains('L');
-        let in_december =
-            parse(&["*", "*", "*", month, "*"])?.matches("2000-12-01T00:00:00Z").unwrap_or(false);
-        let december =
-            (has_last && in_december).then(|| parse(&[minute, hour, day, "3", weekday])).transpose()?;
+        let readings = cronexpr::parse_crontab_with(&[minute, hour, day, month, &weekday].join(" "), options)
+            .map_err(|error| wrong(error.to_string().replace('\n', " ")))?;
         let by_interval = hour.starts_with('*');
         let zones = TimeZoneDatabase::bundled();
         let zone = zones.get(zone).map_err(|_| {
             ("zone", format!("there is no time zone \"{zone}\"; write a name such as Europe/Paris, or UTC"))
         })?;
-        Ok(Self { readings, december, zone, by_interval })
+        Ok(Self { readings, zone, by_interval })
     }
 
     /// The first time after this one; `None` when there is none in the next years.
@@ -156,9 +143,8 @@ impl Schedule {
 
     /// The next reading of a clock that the fields admit.
     fn reading_after(&self, reading: DateTime) -> Option<DateTime> {
-        let mut years = (reading.year()..).take(YEARS);
-        let missed = years.find_map(|year| in_december(self.december.as_ref()?, year, reading));
-        find_next(&self.readings, reading).into_iter().chain(missed).min()
+        let as_if = TimeZone::UTC.to_timestamp(reading).ok()?;
+        Some(self.readings.find_next(MakeTimestamp(as_if)).ok()?.datetime())
     }
 }
 
@@ -168,23 +154,6 @@ fn with_sunday_last(days: &str) -> String {
         Some(first) if first != "SUN" && first.parse::<u8>() != Ok(0) => format!("{first}-7"),
         _ => days.to_owned(),
     }
-}
-
-fn find_next(crontab: &Crontab, after: DateTime) -> Option<DateTime> {
-    let as_if = TimeZone::UTC.to_timestamp(after).ok()?;
-    Some(crontab.find_next(MakeTimestamp(as_if)).ok()?.datetime())
-}
-
-/// The next reading in the December of a year. The library finds no last day there (see
-/// `findings/cronexpr-has-no-last-day-in-december.sh`), so it is asked about a March with the same
-/// days of the week.
-fn in_december(in_march: &Crontab, year: i16, after: DateTime) -> Option<DateTime> {
-    let december = Date::new(year, 12, 1).ok()?;
-    let march = (2001..).map(|year| date(year, 3, 1)).find(|march| march.weekday() == december.weekday())?;
-    let shift = march.duration_since(december);
-    let after = after.max(DateTime::from(december).checked_sub(SECOND).ok()?);
-    let next = find_next(in_march, after.checked_add(shift).ok()?)?;
-    (next.year() == march.year()).then(|| next.checked_sub(shift).ok())?
 }
 
 const SECOND: jiff::SignedDuration = jiff::SignedDuration::from_secs(1);

@@ -77,9 +77,14 @@ pub fn tls(trust: Trust<'_>) -> Result<ClientConfig, Error> {
         let certificate = certificate.map_err(|error| unusable(&error))?;
         roots.add(certificate).map_err(|error| unusable(&error))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let versions = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let versions = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     Ok(versions.map_err(|error| unusable(&error))?.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// The algorithms of TLS with servers and clients that are not the cluster's own.
+#[expect(deprecated, reason = "the provider with post-quantum key exchange is a large library in C")]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// A client that trusts the machine's authorities and these (PEM), and goes by a name.

@@ -43,7 +43,7 @@ async fn asked_with(
     let key = KeyPair::generate().expect("a key");
     let certificate = of.self_signed(&key).expect("a certificate");
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(https::provider())
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_no_client_auth()

@@ -157,11 +157,9 @@ impl Search {
             self.advance(last);
         }
         let first = (0..self.open.len()).min_by_key(|place| self.open[*place].at());
-        if let Some(next) = self.pending.front()
-            && first.is_none_or(|first| self.open[first].at() >= next.start)
-        {
-            let reached = next.start;
-            let segment = self.pending.pop_front().expect("there is one");
+        let at = first.map(|first| self.open[first].at());
+        if let Some(segment) = self.pending.pop_front_if(|next| at.is_none_or(|at| at >= next.start)) {
+            let reached = segment.start;
             let from = self.read.get(&segment.stem).map_or(0, |(position, _)| *position);
             match segment.lines(from) {
                 Ok(lines) => self.advance(Open { segment, lines, head: Vec::new() }),
@@ -264,7 +262,7 @@ impl Search {
         let mut segments = 1;
         loop {
             let start = starts.len().saturating_sub(segments);
-            let since = self.query.since.max(Some(starts[start]).filter(|_| start > 0));
+            let since = self.query.since.max((start > 0).then_some(starts[start]));
             let query = Query { slot: Some(slot.to_owned()), since, tail: None, ..self.query.clone() };
             let mut search = Self::new(self.store.clone(), query)?;
             let mut last = VecDeque::new();

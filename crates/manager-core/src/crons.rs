@@ -69,7 +69,7 @@ impl Manager {
             let message = format!("\"{}\" never comes", spec.schedule);
             return Err(problem("schedule", message));
         };
-        Ok(Some(next).filter(|_| !spec.suspended))
+        Ok((!spec.suspended).then_some(next))
     }
 }
 

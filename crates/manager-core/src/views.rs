@@ -163,7 +163,7 @@ impl Manager {
             leader: leader == Some(id),
             reachable: alive.contains(&id),
             disk_hangs: self.disk_hangs_of(id),
-            matched: known.map_or(if me { self.node.last_index() } else { 0 }, |matched| matched),
+            matched: known.unwrap_or(if me { self.node.last_index() } else { 0 }),
         }
     }
 

@@ -161,7 +161,7 @@ fn check_mailbox(problems: &mut Problems, path: &str, text: &str) {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
     let is_address = address.split_once('@').is_some_and(|(user, host)| {
         let is_user = user.split('.').all(|part| !part.is_empty() && part.bytes().all(fits));
-        is_user && user.len() <= 64 && text::host_name(&host.replace('_', "x")).is_ok()
+        is_user && user.len() <= 64 && text::host_name(host).is_ok()
     });
     // Without quotes, a name with an @ is the first of two addresses.
     if is_address && (text.starts_with('"') || name == address || !name.contains('@')) {
@@ -314,15 +314,23 @@ mod tests {
         };
         for to in [
             "root@localhost",
-            "\"Orch @ site\" <a@m_1.example>",
+            "\"Orch @ site\" <a@m-1.example>",
             "o'brien+it@Site.example",
             "Müller, Jörg (IT) <j.m@site.example>",
         ] {
             assert_eq!(wrong(&spec(to)), [""; 0], "{to}");
         }
-        for to in
-            ["root", "a@x,b@x", "a@x, B <b@x>", "A <a@x>, B <b@x>", "a..b@x", "a@x y", "jörg@x", "a@zürich"]
-        {
+        for to in [
+            "root",
+            "a@x,b@x",
+            "a@x, B <b@x>",
+            "A <a@x>, B <b@x>",
+            "a..b@x",
+            "a@x y",
+            "a@m_1",
+            "jörg@x",
+            "a@zürich",
+        ] {
             assert_eq!(wrong(&spec(to)), ["to"], "{to}");
         }
     }

@@ -141,7 +141,7 @@ fn every_kind_of_holder_gets_its_identity_serial_and_usages() {
 #[test]
 fn a_request_with_other_names_gets_ours() {
     let ca = ca(1);
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut wish = CertificateParams::new([MANAGER_SERVER_NAME.to_owned()]).expect("a name");
     wish.distinguished_name.push(DnType::CommonName, "manager 1");
     wish.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -160,7 +160,7 @@ impl ManagerHost {
 /// As much as a seed has.
 pub(crate) fn entropy(seed: u64) -> Entropy {
     let mut bytes = [0; 32];
-    for (number, word) in (0u64..).zip(bytes.chunks_exact_mut(8)) {
+    for (number, word) in (0u64..).zip(bytes.as_chunks_mut::<8>().0) {
         let mut hash = model::hash::Fnv::new();
         hash.write_u64(seed);
         hash.write_u64(number);

@@ -42,7 +42,6 @@ pub fn err(text: impl Display) {
 }
 
 /// How `program` ends when its command is done.
-#[must_use]
 pub fn exit_code(program: &str) -> ExitCode {
     match LOST.get() {
         None => ExitCode::SUCCESS,

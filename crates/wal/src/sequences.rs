@@ -24,7 +24,7 @@ fn number(byte: u8) -> u64 {
     }
 }
 
-fn op(bytes: &[u8]) -> Op {
+fn op(bytes: &[u8; 4]) -> Op {
     let (index, term) = (number(bytes[1]), number(bytes[2]));
     let payload = Bytes::from(vec![bytes[3]; usize::from(bytes[3])]);
     match bytes[0] % 5 {
@@ -49,7 +49,7 @@ fn fuzz_sequences() {
         let disk = MemDisk::new();
         let (mut wal, _) = Wal::open(Arc::new(disk.clone()), options()).expect("a new log");
         for batch in input.chunks(16).take(12) {
-            let ops: Vec<Op> = batch.chunks_exact(4).map(op).collect();
+            let ops: Vec<Op> = batch.as_chunks().0.iter().map(op).collect();
             wal.write_batch(&ops.iter().collect::<Vec<_>>(), 0).expect("a healthy disk");
         }
         drop(wal);

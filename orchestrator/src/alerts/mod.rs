@@ -197,8 +197,9 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
 /// Tries those deferred mails again whose time it is; each recipient gets them in their order.
 /// Returns who will not get one, if anybody.
 async fn send_deferred(control: &Control, alert: &Alert, all: &mut VecDeque<Deferred>) -> Option<String> {
+    let mails = std::mem::take(all);
     // The alert may have been given a receiver of another kind.
-    let mails = Some(std::mem::take(all)).filter(|_| alert.spec.mail_server().is_some())?;
+    alert.spec.mail_server()?;
     let mut problem = None;
     for mail in mails {
         let behind = waiting(all);

@@ -394,7 +394,7 @@ mod tests {
         }
         // The library reads its own header again for each further recipient.
         let names = ["Smith, Dr. J. (IT)", "Müller, Jörg", "J. \"Jo\" S.", "a\\b; c: d>", "\"IT @ x\"", ""];
-        let hosts = ["site.example", "m_1.example"].iter().cycle();
+        let hosts = ["site.example", "m-1.example"].iter().cycle();
         let to =
             names.iter().zip(hosts).map(|(name, host)| format!("{name} <u{}@{host}>", name.len())).collect();
         let mail = written(&AlertSpec { to, ..spec.clone() }, &Message::test("it")).expect("a mail");

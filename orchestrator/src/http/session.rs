@@ -66,9 +66,9 @@ mod tests {
     #[test]
     fn a_login_is_read_only_where_both_halves_are_shown() {
         let headers = |pairs: &[(&'static str, String)]| {
-            let pairs = pairs
-                .iter()
-                .map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("a value")));
+            let pairs = pairs.iter().map(|(name, value)| {
+                (name.parse().expect("a name"), HeaderValue::from_bytes(value.as_bytes()).expect("a value"))
+            });
             pairs.collect::<HeaderMap>()
         };
         let cookie = cookie(&HeaderMap::new(), Some(b"certificate"));

@@ -65,7 +65,7 @@ impl Sigstore {
     /// # Errors
     /// The machine has no entropy.
     pub fn new() -> Result<Self> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "The laboratory's signers");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -46,6 +46,7 @@ fn cluster_comes_back_from_a_backup_on_another_host_and_no_container_notices() {
     site.raise_patience();
     site.create("web", 3, &["--secret", "db"]);
     let before = site.ids("web");
+    #[expect(deprecated, reason = "such keys are the usual ones")]
     let (pair, dir) = (age::x25519::Identity::generate(), site.cluster.dir());
     let (key, file) = (dir.join("key.txt"), dir.join("orch.age"));
     let text = age::secrecy::ExposeSecret::expose_secret(&pair.to_string()).to_owned();

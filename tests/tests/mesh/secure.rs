@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::route::{HttpPort, IngressPort, PortTls};
-use rustls::crypto::ring::default_provider;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -35,7 +34,7 @@ fn ask_in(
 ) -> anyhow::Result<Found> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
-    let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ClientConfig::builder_with_provider(https::provider())
         .with_protocol_versions(versions)?
         .with_root_certificates(roots)
         .with_no_client_auth();

@@ -288,7 +288,7 @@ fn recipient_that_is_greylisted_gets_its_mails_later_in_their_order_and_the_othe
 fn relay_with_a_certificate_of_its_own_gets_mail_but_no_password() -> anyhow::Result<()> {
     let made = rcgen::generate_simple_self_signed(vec!["another-name".to_owned()])?;
     let key = rustls_pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let tls = rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+    let tls = rustls::ServerConfig::builder_with_provider(https::provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![made.cert.der().clone()], key.into())?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::cluster::ObjectKind;
 use reqwest::{Client, ClientBuilder, Method, StatusCode};
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use serde_json::{Value, json};
 use tests::binaries::Binaries;
@@ -35,7 +35,7 @@ fn tls(certificates: &Path, shows: bool) -> ClientConfig {
     for root in CertificateDer::pem_file_iter(certificates.join("ca.pem")).expect("the authority") {
         roots.add(root.expect("PEM")).expect("an authority");
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = ClientConfig::builder_with_provider(https::provider());
     let config =
         config.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
     if shows {

@@ -58,7 +58,7 @@ fn port_has_a_certificate_that_a_killed_leaders_successor_renews_and_no_client_n
     let mut roots = RootCertStore::empty();
     let root = pebble.root().expect("its root");
     roots.add(CertificateDer::from_pem_slice(root.as_bytes()).expect("PEM")).expect("a root");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = https::provider();
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let mut config = config.expect("versions").with_root_certificates(roots).with_no_client_auth();
     // A resumed session shows the certificate of the one before.

@@ -104,6 +104,7 @@ pub enum Next {
 }
 
 /// What bytes are so far.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
 enum Understood {
     /// A request, of which so many bytes are read.
     Asked(Asked, Option<Upload>, usize),

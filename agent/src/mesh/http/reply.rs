@@ -39,7 +39,7 @@ pub fn to_https(host: &str, port: u16, target: &str) -> Reply {
     let port = if port == 443 { String::new() } else { format!(":{port}") };
     // The target of `OPTIONS *` is no path.
     let target = if target.starts_with('/') { target } else { "/" };
-    let location = HeaderValue::try_from(format!("https://{host}{port}{target}"));
+    let location = HeaderValue::from_bytes(format!("https://{host}{port}{target}").as_bytes());
     let Some(location) = location.ok().filter(|_| !host.is_empty()) else {
         return refuse(StatusCode::BAD_REQUEST, "this service wants HTTPS, and the request names no host\n");
     };

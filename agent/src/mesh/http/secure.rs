@@ -23,7 +23,6 @@ use pki::CaCertificate;
 use rustls::{
     ServerConfig,
     client::verify_server_name,
-    crypto::ring::default_provider,
     server::{ClientHello, ParsedCertificate, ResolvesServerCert},
     sign::CertifiedKey,
 };
@@ -187,7 +186,7 @@ fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
         );
     }
     let key = PrivateKeyDer::from_pem_file(&files.key).with_context(|| files.key.clone())?;
-    let signer = default_provider().key_provider.load_private_key(key).with_context(|| files.key.clone())?;
+    let signer = https::provider().key_provider.load_private_key(key).with_context(|| files.key.clone())?;
     let certified = CertifiedKey::new(chain, signer);
     certified.keys_match().with_context(|| format!("{} and {}", files.certificate, files.key))?;
     Ok(certified)
@@ -195,7 +194,7 @@ fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
 
 /// Shakes hands on one port, by the table of the moment.
 pub fn acceptor(proxy: &Arc<ProxyState>, certificates: Arc<Certificates>, port: u16) -> Result<TlsAcceptor> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ServerConfig::builder_with_provider(https::provider())
         // Clients are not ours, and some know only TLS 1.2, such as an early Java 8.
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()

@@ -367,7 +367,7 @@ impl<'a> Standing<'a> {
         let back =
             node_of(pass.store, task).filter(|_| !is_on_lost_node(pass.store, task)).map(|node| node.since);
         // Without managers it may not have got its image, or its secrets.
-        let led = Some(pass.began).filter(|_| pass.after_outage && rollout.is_some());
+        let led = (pass.after_outage && rollout.is_some()).then_some(pass.began);
         let job_ended = order::jobs_ended(pass.store, service);
         let waited = waited.filter(|_| rollout.is_some_and(|it| is_brought(pass.store, it, task)));
         let begun = begun.max(back.max(led).max(job_ended).max(waited).unwrap_or_default());

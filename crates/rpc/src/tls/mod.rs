@@ -69,7 +69,9 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
 
-fn provider() -> Arc<CryptoProvider> {
+/// The algorithms of all TLS within a cluster.
+#[expect(deprecated, reason = "the provider with post-quantum key exchange is a large library in C")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -102,7 +102,7 @@ async fn a_client_of_tls_1_2_is_refused() {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(cluster.ca.certificate().der().clone()).expect("a root");
     let dial = |version: &'static rustls::SupportedProtocolVersion| {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = rpc::tls::provider();
         let mut config = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .expect("a version")

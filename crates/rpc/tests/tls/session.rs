@@ -179,15 +179,11 @@ async fn dial(client: &TlsConnector, address: std::net::SocketAddr) -> Handshake
     stream.get_ref().1.handshake_kind().expect("done")
 }
 
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 /// A stock client that resumes whenever it may.
 fn eager_client(cluster: &Cluster) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add(cluster.ca.certificate().der().clone()).expect("a root");
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(rpc::tls::provider())
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_root_certificates(roots)
@@ -215,7 +211,7 @@ pub fn stock_server(
     let pem = cluster.ca.issue(request.csr_pem.as_bytes(), &name, HOUR, now(), 9).expect("a certificate");
     let leaf = CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
     let key = PrivateKeyDer::from_pem_slice(request.key_pem().as_bytes()).expect("a key");
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(rpc::tls::provider())
         .with_protocol_versions(versions)
         .expect("versions")
         .with_no_client_auth()

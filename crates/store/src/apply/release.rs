@@ -60,7 +60,7 @@ impl Writer<'_> {
             None => way_to_previous(&old)?,
         };
         // After a rollback on request the declaration that was left can be returned to.
-        way.previous = Some(old.spec.clone()).filter(|_| !is_unprepared(&old));
+        way.previous = (!is_unprepared(&old)).then(|| old.spec.clone());
         let networks = self.attached(id, &way.spec)?;
         self.attach_all(networks);
         self.return_to(&old, way, note, "rolled back on request");

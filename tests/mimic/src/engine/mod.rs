@@ -74,7 +74,8 @@ struct State {
 /// # Errors
 /// An option is missing, another engine serves there, or the directory cannot be used.
 pub fn run(options: &[&str]) -> io::Result<()> {
-    let option = |name: &str| options.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1]);
+    let option =
+        |name: &str| options.as_chunks().0.iter().find(|[key, _]| *key == name).map(|[_, value]| *value);
     let needed = |name: &str| option(name).ok_or_else(|| io::Error::other(format!("{name} is missing")));
     let (socket, dir) = (Path::new(needed("--socket")?), Path::new(needed("--dir")?));
     let name = option("--name").map_or_else(crate::app::hostname, str::to_owned);

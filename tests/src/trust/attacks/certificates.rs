@@ -173,7 +173,7 @@ fn services(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
 fn tls(site: &Site<'_>, version: &'static SupportedProtocolVersion) -> Result<Answer> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(site.authority.as_bytes()).context("the authority")?)?;
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(https::provider())
         .with_protocol_versions(&[version])?
         .with_root_certificates(roots);
     let mut config = config.with_no_client_auth();

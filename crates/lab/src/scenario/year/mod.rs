@@ -91,7 +91,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let (old, new) = (site::previous_release(dir)?, site::release(&built, dir, 0)?);
     let packages = (!short).then(|| dir.join("packages").display().to_string());
     if let Some(out) = &packages {
-        package::run(&package::Options { out: out.into(), version: None, debug })?;
+        let _success = package::run(&package::Options { out: out.into(), version: None, debug })?;
     }
     let began = Instant::now();
     let stage = Stage { site, nodes, old, new, packages, is_optimised: !debug };

@@ -640,7 +640,7 @@ impl Chooser<'_> {
             4..=6 => self.login(id, roles),
             1 => {
                 let disabled = self.random.one_in(3).then(|| self.random.one_in(2));
-                let roles = Some(roles).filter(|_| self.random.one_in(2));
+                let roles = self.random.one_in(2).then_some(roles);
                 Command::UpdateUser { id, change: UserChange { roles, life: Some(life), disabled } }
             }
             _ => Command::CreateUser { id, spec: UserSpec { name, roles, life } },
