@@ -28,7 +28,8 @@ const REQUEST: &str = "GET /ispyb/rest/proposal/list?limit=20 HTTP/1.1\r\nHost: 
 const ANSWER: &str =
     "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 13\r\n\r\n{\"list\": [1]}";
 /// What a connection does whenever there is something to be done on it.
-const SERVE: &str = "orch_agent::mesh::http::engine::serve::{{closure}}";
+const SERVE: &str =
+    "orch_agent::mesh::http::engine::serve::<&mut tokio::net::tcp::stream::TcpStream>::{closure#0}";
 /// Under callgrind everything takes fifty times as long.
 const LIMIT: Duration = Duration::from_secs(60);
 
