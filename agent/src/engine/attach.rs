@@ -1,7 +1,7 @@
 //! Programs that run in a container with a stream in both directions, and their end.
 //!
-//! The stream is read here and not by bollard, which takes a terminal's output for frames when it begins with a small byte, and then
-//! collects as many bytes as a program of somebody else's has written there.
+//! The stream is read here and not by bollard, so that a program of somebody else's cannot decide
+//! how many bytes are collected.
 //!
 //! Engines cannot end a program that they run beside a container's own, and let it run on when its stream breaks. But each has a
 //! session of its own ([`end_session`]), whose processes this machine's kernel knows.
