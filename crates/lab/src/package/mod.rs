@@ -168,7 +168,10 @@ impl Release {
         );
         fs::write(debian.join("changelog"), changes)?;
         let needs = format!("-Tdebian/{name}.substvars");
-        finish(self.tool("dpkg-shlibdeps").arg(&needs).arg(root.join("usr/bin").join(name)))?;
+        // The distribution's libraries come first. A compiler that was installed by hand brings a
+        // `libgcc_s` of its own, which belongs to no package and is not where the program will run.
+        let libraries = format!("-l/usr/lib/{ARCH}-linux-gnu");
+        finish(self.tool("dpkg-shlibdeps").arg(libraries).arg(&needs).arg(root.join("usr/bin").join(name)))?;
         fs::create_dir(root.join("DEBIAN"))?;
         let mut control = self.tool("dpkg-gencontrol");
         finish(control.arg(format!("-p{name}")).arg(&needs).arg(format!("-P{}", root.display())))?;
