@@ -19,7 +19,7 @@ use std::io::{self, Read, Write};
 
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, Recipient, secrecy::SecretString};
 use model::{
-    backup::{BackupView, SealTo},
+    backup::{BackupView, SealTo, short_key},
     sealed::{Clear, KeyId},
 };
 use proto::codec::{CodecError, decode, encode};
@@ -35,6 +35,8 @@ const WORK: u8 = 17;
 const MOST_WORK: u8 = 20;
 /// The parts before the state; some kilobytes are usual.
 const MAX_PART: u32 = 16 << 20;
+/// How the public keys of `age-keygen -pq` begin. The others have no second `1`.
+const POST_QUANTUM: &str = "age1pq1";
 
 /// A backup that was opened.
 #[derive(Debug)]
@@ -64,6 +66,9 @@ pub enum SealError {
     /// The private key in place of the public one; it is not repeated.
     #[error("this is a private key of age: give its public key, which `age-keygen -y FILE` prints")]
     PrivateKey,
+    /// Keys of both kinds: the weaker would open what the stronger protects, so age refuses them.
+    #[error("post-quantum keys (age1pq1…) and others do not go together: name keys of one kind")]
+    MixedKeys,
     /// A passphrase that is no text.
     #[error("the passphrase is not UTF-8")]
     Passphrase,
@@ -110,7 +115,7 @@ pub enum OpenError {
 /// Whether a backup could be sealed so.
 ///
 /// # Errors
-/// A public key is none, or the passphrase no text.
+/// A public key is none, the keys are of both kinds, or the passphrase is no text.
 pub fn check(to: &SealTo) -> Result<(), SealError> {
     recipients(to).map(drop)
 }
@@ -205,17 +210,26 @@ fn recipients(to: &SealTo) -> Result<Vec<Box<dyn Recipient>>, SealError> {
             Ok(vec![Box::new(recipient)])
         }
         SealTo::Recipients(keys) => {
-            let key = |key: &String| -> Result<Box<dyn Recipient>, SealError> {
-                if key.contains("AGE-SECRET-KEY-") {
-                    return Err(SealError::PrivateKey);
-                }
-                #[expect(deprecated, reason = "Debian's age-keygen makes no other keys")]
-                let read: Result<age::x25519::Recipient, _> = key.parse();
-                read.map(|read| Box::new(read) as _).map_err(|_| SealError::Recipient(key.clone()))
-            };
-            keys.iter().map(key).collect()
+            let recipients = keys.iter().map(|key| recipient(key)).collect::<Result<_, _>>()?;
+            let post_quantum = keys.iter().filter(|key| key.starts_with(POST_QUANTUM)).count();
+            if post_quantum != 0 && post_quantum != keys.len() {
+                return Err(SealError::MixedKeys);
+            }
+            Ok(recipients)
         }
     }
+}
+
+fn recipient(key: &str) -> Result<Box<dyn Recipient>, SealError> {
+    if key.contains("AGE-SECRET-KEY-") {
+        return Err(SealError::PrivateKey);
+    }
+    if let Ok(key) = key.parse::<age::pq::Recipient>() {
+        return Ok(Box::new(key));
+    }
+    #[expect(deprecated, reason = "Debian's age-keygen makes no other keys")]
+    let read: Result<age::x25519::Recipient, _> = key.parse();
+    read.map(|key| Box::new(key) as _).map_err(|_| SealError::Recipient(short_key(key)))
 }
 
 fn beginning(error: DecryptError) -> OpenError {
@@ -329,6 +343,22 @@ mod tests {
     fn who_is_to_open_it_is_checked_before_anything_is_written() {
         let to = SealTo::Recipients(vec!["age1nobody".into()]);
         assert!(matches!(check(&to), Err(SealError::Recipient(key)) if key == "age1nobody"));
+    }
+
+    #[test]
+    fn post_quantum_keys_seal_a_backup_but_not_beside_others() {
+        let key = age::pq::Identity::generate();
+        let public = key.to_public().to_string();
+        let file = made(&SealTo::Recipients(vec![public.clone()]));
+        let opener = Opener::Keys(Zeroizing::new(key.to_string().expose_secret().to_owned()));
+        assert_eq!(open(&file[..], &opener).unwrap().state, STATE);
+        assert!(matches!(open(&file[..], &pair().1), Err(OpenError::WrongKeys)));
+
+        let SealTo::Recipients(mut keys) = pair().0 else { panic!("public keys") };
+        keys.push(public.clone());
+        assert!(matches!(check(&SealTo::Recipients(keys)), Err(SealError::MixedKeys)));
+        let cut_off = check(&SealTo::Recipients(vec![public[..1_000].to_owned()])).unwrap_err().to_string();
+        assert!(cut_off.contains(&public[..20]) && cut_off.len() < 200, "{cut_off}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use model::{
     audit::{MAX_TEXT, Verdict, cut},
-    backup::{BackupCounts, BackupView, SealTo},
+    backup::{BackupCounts, BackupView, SealTo, short_key},
     command::Command,
     identity::Identity,
     request::{ApiError, ErrorCode, Request, Waiting},
@@ -71,7 +71,10 @@ impl Manager {
         }
         let sealed = match &to {
             SealTo::Passphrase(_) => "sealed to a passphrase".to_owned(),
-            SealTo::Recipients(keys) => format!("sealed to {}", keys.join(", ")),
+            SealTo::Recipients(keys) => {
+                let keys: Vec<String> = keys.iter().map(|key| short_key(key)).collect();
+                format!("sealed to {}", keys.join(", "))
+            }
         };
         let note = asked.note(Verdict::Accepted, cut(&sealed, MAX_TEXT));
         let (handle, identity) = (asked.handle, asked.identity.clone());

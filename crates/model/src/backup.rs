@@ -10,6 +10,8 @@ pub const MIN_PASSPHRASE: usize = 12;
 pub const MAX_PASSPHRASE: usize = 1024;
 /// Public keys of one backup.
 pub const MAX_RECIPIENTS: usize = 32;
+/// Bytes of one of them; a post-quantum one has 1,959.
+pub const MAX_PUBLIC_KEY: usize = 2_048;
 
 /// Who can open a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +21,15 @@ pub enum SealTo {
     Passphrase(Clear),
     /// Whoever has the private key of one of these public keys of age, `age1…`.
     Recipients(Vec<String>),
+}
+
+/// A public key as messages and the audit name it: its first 62 characters. That is all of a
+/// classic key; a post-quantum one has 1,959.
+pub fn short_key(key: &str) -> String {
+    match key.char_indices().nth(62) {
+        Some((end, _)) => format!("{}…", &key[..end]),
+        None => key.to_owned(),
+    }
 }
 
 /// What a backup holds, without anything secret.

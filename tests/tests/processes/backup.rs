@@ -133,8 +133,7 @@ fn rehearsal_runs_beside_the_real_cluster_without_alerts_and_backups_of_volumes(
 fn leader_writes_backups_by_itself_and_says_when_it_cannot() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (manager, directory) = (cluster.manager(0), cluster.dir().join("backups"));
-    #[expect(deprecated, reason = "such keys are the usual ones")]
-    let key = age::x25519::Identity::generate().to_public();
+    let key = age::pq::Identity::generate().to_public();
     let settings = manager.dir().join("manager.toml");
     let before = fs::read_to_string(&settings).unwrap_or_default();
     let schedule = format!(

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     access::{Label, MAX_LIFE, MAX_ROLES, Scope, UserRole},
     audit::MAX_TEXT,
-    backup::{MAX_PASSPHRASE, MAX_RECIPIENTS, MIN_PASSPHRASE, SealTo},
+    backup::{MAX_PASSPHRASE, MAX_PUBLIC_KEY, MAX_RECIPIENTS, MIN_PASSPHRASE, SealTo},
     binding::ExchangeRequest,
     cluster::{ClusterSettings, ObjectKind},
     counted::MAX_DEVICES,
@@ -242,7 +242,7 @@ fn seal_to(problems: &mut Problems, to: &SealTo) {
             let fits = (1..=MAX_RECIPIENTS).contains(&keys.len());
             problems.ensure(fits, "recipients", || format!("name 1 to {MAX_RECIPIENTS} public keys"));
             for (place, key) in keys.iter().enumerate() {
-                let fits = key.starts_with("age1") && key.len() <= MAX_REFERENCE;
+                let fits = key.starts_with("age1") && key.len() <= MAX_PUBLIC_KEY;
                 problems.ensure(fits, format!("recipients[{place}]"), || {
                     "write a public key as age-keygen prints it: age1…".into()
                 });
