@@ -103,7 +103,8 @@ impl Collector {
 
     fn request(&self, client: &Client) -> https::RequestBuilder {
         let request = client.post(&self.url).header("content-type", "application/json");
-        self.headers.iter().fold(request, |request, (name, value)| request.header(name, value))
+        // As bytes: a text would have to be ASCII.
+        self.headers.iter().fold(request, |request, (name, value)| request.header(name, value.as_bytes()))
     }
 }
 
@@ -462,6 +463,14 @@ mod tests {
         let resources = posted.iter().flat_map(|(_, body)| body["resourceLogs"].as_array().unwrap());
         let records = resources.flat_map(|logs| logs["scopeLogs"][0]["logRecords"].as_array().unwrap());
         records.map(|record| record["body"]["stringValue"].as_str().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn a_header_for_the_collector_need_not_be_ascii() {
+        let declared = "url = 'http://127.0.0.1:1/v1/logs'\nheaders = { X-Site = 'Zürich' }";
+        let collector: Collector = toml::from_str(declared).unwrap();
+        let request = collector.request(&collector.client().unwrap()).build().unwrap();
+        assert_eq!(request.headers()["x-site"].as_bytes(), "Zürich".as_bytes());
     }
 
     #[tokio::test]

@@ -115,7 +115,8 @@ fn request(address: SocketAddrV4, check: &HttpCheck) -> Result<Request<Empty<Byt
     }
     request = request.header(CONNECTION, "close");
     for (name, value) in &check.headers {
-        request = request.header(name, value);
+        // As bytes: a text would have to be ASCII.
+        request = request.header(name, value.as_bytes());
     }
     request.body(Empty::new()).map_err(|error| error.to_string())
 }
@@ -207,6 +208,14 @@ mod tests {
         let sent = request(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 80), &check).unwrap();
         assert_eq!(sent.headers().get_all(USER_AGENT).iter().count(), 1);
         assert_eq!(sent.headers()[USER_AGENT], "monitor");
+    }
+
+    #[test]
+    fn a_declared_header_need_not_be_ascii() {
+        let headers = [("X-Site".to_owned(), "Zürich".to_owned())].into();
+        let check = HttpCheck { headers, ..HttpCheck::default() };
+        let sent = request(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 80), &check).unwrap();
+        assert_eq!(sent.headers()["x-site"].as_bytes(), "Zürich".as_bytes());
     }
 
     #[test]
