@@ -1,7 +1,11 @@
 //! Orders certificates from an authority by ACME (RFC 8555), with the challenge HTTP-01: the authority looks at port 80 of each host for
 //! what the nodes answer there in the meantime.
 
-use std::{collections::HashMap, pin::Pin, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    pin::Pin,
+    time::Duration,
+};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http_body_util::{BodyExt as _, Full};
@@ -15,6 +19,7 @@ use model::{
     sealed::Clear,
     time::ClusterTime,
 };
+use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -138,7 +143,8 @@ async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Resu
     if placed.poll_ready(&PATIENCE).await? != OrderStatus::Ready {
         return Err(refusal(&mut placed).await);
     }
-    let key = placed.finalize().await?;
+    let (key, request) = signing_request(&order.hosts).map_err(|error| Error::Other(error.into()))?;
+    placed.finalize_csr(&request).await?;
     let chain = placed.poll_certificate(&PATIENCE).await?;
     let unreadable = |_| Error::Str("a certificate that can be read");
     let leaf = CertificateDer::from_pem_slice(chain.as_bytes()).map_err(|_| Error::Str("a certificate"))?;
@@ -146,6 +152,17 @@ async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Resu
     let life = Duration::from_micros(validity.not_after.0.saturating_sub(validity.not_before.0));
     let value = Clear::new(format!("{}\n{key}", chain.trim_end()));
     Ok(Issued { value, life, ends: ClusterTime(validity.not_after.0) })
+}
+
+/// A new private key (PEM), and the request for its certificate (DER).
+///
+/// The library would choose P-384. Nodes sign each new connection with this key, which costs
+/// several times as much with that curve.
+fn signing_request(hosts: &BTreeSet<String>) -> Result<(String, Vec<u8>), rcgen::Error> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let mut wanted = CertificateParams::new(Vec::from_iter(hosts.iter().cloned()))?;
+    wanted.distinguished_name = DistinguishedName::new();
+    Ok((key.serialize_pem(), wanted.serialize_request(&key)?.der().to_vec()))
 }
 
 /// The account that an earlier order opened, if it is one of this directory; with the address

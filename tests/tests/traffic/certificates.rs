@@ -18,6 +18,8 @@ const NAME: &str = "web.site.example";
 /// A renewal is due after two thirds of it: long enough to kill a leader in between, and for a busy
 /// machine to renew.
 const LIFE: Duration = Duration::from_secs(60);
+/// How a certificate names the curve P-256 (DER of 1.2.840.10045.3.1.7).
+const P256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 
 /// Shakes hands as a browser does that trusts one root, asks for a page, and says which certificate it was shown.
 fn visit(config: &Arc<ClientConfig>, target: SocketAddr) -> Result<Vec<u8>> {
@@ -70,6 +72,7 @@ fn port_has_a_certificate_that_a_killed_leaders_successor_renews_and_no_client_n
     let first = wait::until("the first certificate", PATIENCE, || shown().ok()).unwrap_or_else(|error| {
         panic!("{error:#}: {:?}\n{}\n{}", shown(), site.ok(&["why", "web"]), site.cluster.last_words())
     });
+    assert!(first.windows(P256.len()).any(|part| part == P256), "a key that is slower to sign with");
     site.served(80, "/version");
     assert!(!site.ok(&["why", "web"]).contains("certificate"), "{}", site.ok(&["why", "web"]));
 
