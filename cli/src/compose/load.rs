@@ -15,6 +15,7 @@ use serde_saphyr::PropertySyntax;
 
 use super::{
     flags::OWN,
+    numbers,
     section::{Notes, Verdict, pair, scalar, short_volume},
     tags::{self, OVERRIDE, RESET, Tree, at, untagged},
 };
@@ -214,7 +215,7 @@ fn parse(
         (true, None) => std::io::read_to_string(std::io::stdin()).inspect(|text| _ = STDIN.set(text.clone())),
         (false, _) => std::fs::read_to_string(file),
     };
-    let mut text = text.map_err(|error| Failure::file("read", file, &error))?;
+    let text = numbers::respell(&text.map_err(|error| Failure::file("read", file, &error))?);
     if text.trim().is_empty() {
         notes.remark(&file.display().to_string(), Verdict::Ignored(super::EMPTY_FILE.to_owned()));
     }
@@ -222,35 +223,17 @@ fn parse(
         Value::Object(tree) => Ok(tree),
         _ => Err(Failure::invalid(format!("{}: a Compose file is a mapping", file.display()))),
     };
-    loop {
-        let read = |options| serde_saphyr::from_str_multiple_with_options::<Tree, Vec<_>>(&text, options);
-        let error = match read(yaml(variables)) {
-            Ok(documents) => {
-                // Once more without variables, which leaves them as they are written: only the
-                // parser knows what is a comment.
-                for Tree(written) in read(options(PropertySyntax::default())).unwrap_or_default() {
-                    note_unset(&written, variables, notes);
-                }
-                return documents.into_iter().map(mapping).collect();
-            }
-            Err(error) => error,
-        };
-        text = with_quotes(&text, &error).ok_or_else(|| {
-            let why = lacking(&error).unwrap_or_else(|| without_values(&error));
-            Failure::invalid(format!("{}: {why}", file.display()))
-        })?;
+    let read = |options| serde_saphyr::from_str_multiple_with_options::<Tree, Vec<_>>(&text, options);
+    let documents = read(yaml(variables)).map_err(|error| {
+        let why = lacking(&error).unwrap_or_else(|| without_values(&error));
+        Failure::invalid(format!("{}: {why}", file.display()))
+    })?;
+    // Once more without variables, which leaves them as they are written: only the parser knows
+    // what is a comment.
+    for Tree(written) in read(options(PropertySyntax::default())).unwrap_or_default() {
+        note_unset(&written, variables, notes);
     }
-}
-
-/// The file with quotes around the value that the parser refused as too large a number. The id of
-/// a commit, such as `1234e567`, is a text to Compose.
-fn with_quotes(text: &str, error: &serde_saphyr::Error) -> Option<String> {
-    let serde_saphyr::Error::NonFiniteFloat { value, location } = error.without_snippet() else {
-        return None;
-    };
-    let (at, _) = text.char_indices().nth(location.span().offset().try_into().ok()?)?;
-    let (before, rest) = text.split_at(at);
-    Some(format!("{before}'{value}'{}", rest.strip_prefix(value.as_str())?))
+    documents.into_iter().map(mapping).collect()
 }
 
 /// Puts variables into a text that is no YAML.
@@ -272,7 +255,7 @@ pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) -> 
 
 /// The parser's message without the text of the file, which may have passwords.
 fn without_values(error: &serde_saphyr::Error) -> String {
-    match error.without_snippet() {
+    match error.original_error() {
         serde_saphyr::Error::InvalidPropertyName { location, .. } => {
             format!("line {}: a $ begins no variable; write ${{NAME}}, or $$ for a $", location.line())
         }
@@ -284,7 +267,7 @@ fn without_values(error: &serde_saphyr::Error) -> String {
 fn lacking(error: &serde_saphyr::Error) -> Option<String> {
     use serde_saphyr::Error::{PropertyRequiredButEmpty, PropertyRequiredButUnset};
     let (PropertyRequiredButUnset { name, message, .. } | PropertyRequiredButEmpty { name, message, .. }) =
-        error.without_snippet()
+        error.original_error()
     else {
         return None;
     };

@@ -16,6 +16,7 @@ mod device;
 mod environment;
 mod flags;
 mod load;
+mod numbers;
 mod port;
 mod section;
 mod service;

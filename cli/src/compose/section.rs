@@ -262,7 +262,7 @@ pub fn short_volume(text: &str) -> Vec<&str> {
 pub fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
-        // `08` and `12e3` are floats to YAML, and 8 and 12000 to Compose.
+        // `12e3` is a float to YAML, and 12000 to Compose.
         Value::Number(number) if number.is_f64() => number.as_f64().map(|float| float.to_string()),
         Value::Number(number) => Some(number.to_string()),
         Value::Bool(truth) => Some(truth.to_string()),

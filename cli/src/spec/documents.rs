@@ -168,7 +168,7 @@ fn from_yaml(text: &str) -> Result<Vec<Value>, String> {
             enforce_alias_anchor_ratio: false,
         },
         // What `!vault` has encrypted would become the password.
-        reject_unsupported_tags: true,
+        tag_policy: serde_saphyr::TagPolicy::RejectUnsupported,
     };
     // The tag may be a password that lacks its quotes.
     let without_tag = |error: String| match error.split_once("unsupported tag") {

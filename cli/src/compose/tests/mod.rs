@@ -513,10 +513,13 @@ fn stack_of(text: &str) -> Result<Stack, Failure> {
 #[test]
 fn values_that_look_like_numbers_are_what_they_are_to_compose() {
     let text = "# é\nservices:\n  a:\n    image: a:1\n    environment:\n      A: 1234e567\n      B: 0089\n      C: 12e3\n      \
-                D: 1.50\n      E: 9e999\n      F: ${F}\n      G: ${G}\n";
+                D: 1.50\n      E: 9e999\n      F: ${F}\n      G: ${G}\n      H: 123456789012345678901\n";
     let stack = stack(&["c.yaml"], &[("c.yaml", text), (".env", "F=1234e567\nG=0089\n")]).unwrap();
     let values: Vec<&str> = stack.services[0].template.container.env.values().map(String::as_str).collect();
-    assert_eq!(values, ["1234e567", "89", "12000", "1.5", "9e999", "1234e567", "0089"]);
+    assert_eq!(
+        values,
+        ["1234e567", "89", "12000", "1.5", "9e999", "1234e567", "0089", "123456789012345678901"]
+    );
 }
 
 #[test]
