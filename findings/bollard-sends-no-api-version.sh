@@ -5,6 +5,7 @@
 # Guess before: a client of version 1.41 asks for /v1.41/info, as Docker's own clients do.
 # Seen on 2027-01-03 with bollard 0.21.1: it asks for /info, before and after negotiating, while
 # `client_version` says 1.41 and then 1.40. So every engine answers in its newest version.
+# Mended in bollard 0.22.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -5,6 +5,7 @@
 # Guess before: bollard writes base64url; its function for that is called `base64_url_encode`.
 # Seen on 2027-01-03 with bollard 0.21.1: it writes plain base64. The two differ for few passwords:
 # `a?bc` is base64url, `ab?c` is not, and with a name that is one letter longer it is the reverse.
+# Mended in bollard 0.22.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -5,6 +5,7 @@
 # Guess before: on 31 December.
 # Seen on 2026-12-26 with cronexpr 1.7.0: on 31 January. The last Friday, `5L`, leaves December out
 # too, and neither is an error. A job for the end of each month never runs at the end of a year.
+# Mended in cronexpr 2.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use lettre::{
     Address, Message as Mail,
-    message::{
-        Mailbox,
-        header::{ContentType, MIME_VERSION_1_0},
-    },
+    message::{Mailbox, header::ContentType},
     transport::smtp::{
         Error as SmtpError,
         authentication::{Credentials, DEFAULT_MECHANISMS},
@@ -245,9 +242,7 @@ fn written(spec: &AlertSpec, message: &Message) -> Result<Mail, String> {
     for to in &spec.to {
         mail = mail.to(mailbox(to)?);
     }
-    // The library adds the version only to mail of several parts.
-    let mail = mail.header(MIME_VERSION_1_0).header(ContentType::TEXT_PLAIN);
-    mail.body(message.text.clone()).map_err(|error| error.to_string())
+    mail.header(ContentType::TEXT_PLAIN).body(message.text.clone()).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -389,6 +384,7 @@ mod tests {
             ".it@site.example>\r\n",
             "To: it@site.example\r\n",
             "Subject: [Orch] This is a test",
+            "MIME-Version: 1.0\r\n",
         ] {
             assert!(mail.contains(part), "{mail}");
         }

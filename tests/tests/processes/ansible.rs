@@ -11,7 +11,7 @@ use tests::image::{MIMIC_1, MIMIC_FAILING};
 use tests::python::packages;
 use tests::require::{Need, can_run};
 
-/// The newest for Debian 12's Python when this was written.
+/// The newest when this was written.
 const ANSIBLE: &str = "ansible-core==2.22.1";
 
 #[test]
