@@ -21,6 +21,7 @@ pub mod ssh;
 mod terminal;
 pub mod value;
 pub mod wait;
+mod yaml;
 
 use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
 

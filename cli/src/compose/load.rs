@@ -15,11 +15,13 @@ use serde_saphyr::PropertySyntax;
 
 use super::{
     flags::OWN,
-    numbers,
     section::{Notes, Verdict, pair, scalar, short_volume},
     tags::{self, OVERRIDE, RESET, Tree, at, untagged},
 };
-use crate::exit::{Failure, without_excerpt};
+use crate::{
+    exit::Failure,
+    yaml::{as_compose, respell, without_values},
+};
 
 /// Files that include files, and services that extend services.
 const MAX_DEPTH: usize = 16;
@@ -215,7 +217,7 @@ fn parse(
         (true, None) => std::io::read_to_string(std::io::stdin()).inspect(|text| _ = STDIN.set(text.clone())),
         (false, _) => std::fs::read_to_string(file),
     };
-    let text = numbers::respell(&text.map_err(|error| Failure::file("read", file, &error))?);
+    let text = respell(&text.map_err(|error| Failure::file("read", file, &error))?, as_compose);
     if text.trim().is_empty() {
         notes.remark(&file.display().to_string(), Verdict::Ignored(super::EMPTY_FILE.to_owned()));
     }
@@ -251,16 +253,6 @@ pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) -> 
             "a $ in the value begins no variable; write ${NAME}, or put the value in single quotes".to_owned()
         })
     })
-}
-
-/// The parser's message without the text of the file, which may have passwords.
-fn without_values(error: &serde_saphyr::Error) -> String {
-    match error.original_error() {
-        serde_saphyr::Error::InvalidPropertyName { location, .. } => {
-            format!("line {}: a $ begins no variable; write ${{NAME}}, or $$ for a $", location.line())
-        }
-        _ => without_excerpt(error),
-    }
 }
 
 /// What to do about a variable that `${NAME:?}` asks for, if that is the error.

@@ -16,7 +16,6 @@ mod device;
 mod environment;
 mod flags;
 mod load;
-mod numbers;
 mod port;
 mod section;
 mod service;

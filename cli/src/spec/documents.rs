@@ -8,7 +8,10 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::file::read_text;
-use crate::exit::{Failure, without_excerpt};
+use crate::{
+    exit::{Failure, without_excerpt},
+    yaml,
+};
 
 const ENDINGS: [&str; 4] = ["yaml", "yml", "json", "toml"];
 
@@ -169,13 +172,16 @@ fn from_yaml(text: &str) -> Result<Vec<Value>, String> {
         },
         // What `!vault` has encrypted would become the password.
         tag_policy: serde_saphyr::TagPolicy::RejectUnsupported,
+        // As in YAML 1.2: `0X1F` is a text.
+        lowercase_radix_prefixes_only: true,
     };
     // The tag may be a password that lacks its quotes.
     let without_tag = |error: String| match error.split_once("unsupported tag") {
         Some((place, _)) => format!("{place}a tag (!) means nothing here; put quotes around a text"),
         None => error,
     };
-    serde_saphyr::from_multiple_with_options(text, options).map_err(without_excerpt).map_err(without_tag)
+    serde_saphyr::from_multiple_with_options(&yaml::respell(text, yaml::with_all_digits), options)
+        .map_err(|error| without_tag(yaml::without_values(&error)))
 }
 
 /// Declarations as one YAML text.
@@ -214,6 +220,18 @@ mod tests {
             let trees = parse(Path::new("a.yaml"), &format!("kind: secret\nname: a\nvalue: {value}\n"));
             let error = trees.and_then(|mut trees| Document::new(trees.remove(0))).unwrap_err();
             assert!(!error.contains("pa55"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_looks_like_a_number_is_stored_as_written_and_shown_in_no_error() {
+        let read = |value: &str| parse(Path::new("a.yaml"), &format!("kind: secret\nvalue: {value}\n"));
+        for value in ["0x00112233445566778899aabbccddeeff", "1234e567", "0X1F", "123456789012345678901"] {
+            assert_eq!(read(value).unwrap()[0]["value"], value);
+        }
+        for value in ["!!int 123456789012345678901", "!!float 1234e567"] {
+            let error = read(value).unwrap_err();
+            assert!(error.contains("line 2") && !error.contains("1234"), "{error}");
         }
     }
 
