@@ -98,7 +98,9 @@ impl Collector {
             .ca
             .as_ref()
             .map(|path| fs::read_to_string(path).with_context(|| format!("logs_to.ca: {}", path.display())));
-        https::client(authority.transpose()?.as_deref(), "orch-agent").context("logs_to.ca")
+        let client = https::client(authority.transpose()?.as_deref(), "orch-agent");
+        let field = if matches!(client, Err(https::Error::Proxy(_))) { "logs_to" } else { "logs_to.ca" };
+        client.context(field)
     }
 
     fn request(&self, client: &Client) -> https::RequestBuilder {

@@ -16,6 +16,9 @@ use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 pub use form_urlencoded::parse as parse_form;
 pub use reqwest::{Client, RequestBuilder};
 
+/// The variable that names a web proxy.
+const PROXY: &str = "ORCH_HTTPS_PROXY";
+
 /// Why there was no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -31,6 +34,10 @@ pub enum Error {
     /// The declared certificates are damaged.
     #[error("the certificates of its authorities cannot be read: {0}")]
     Authority(String),
+    /// The web proxy is no URL, does not answer, or opens no tunnel. Its address may hold a login,
+    /// and is not repeated.
+    #[error("the proxy of {PROXY} {0}")]
+    Proxy(String),
     /// The exchange broke off, or was none of HTTP.
     #[error("it does not speak HTTP: {0}")]
     Http(String),
@@ -90,16 +97,25 @@ pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 /// A client that trusts the machine's authorities and these (PEM), and goes by a name.
 ///
 /// # Errors
-/// The declared certificates are damaged.
+/// The declared certificates are damaged, or `ORCH_HTTPS_PROXY` is no URL.
 pub fn client(authority: Option<&str>, user_agent: &str) -> Result<Client, Error> {
-    let proxy = std::env::var("ORCH_HTTPS_PROXY").ok().filter(|proxy| !proxy.is_empty());
-    client_through(proxy.as_deref(), authority, user_agent)
+    client_through(variable(&[PROXY]).as_deref(), authority, user_agent)
+}
+
+/// The web proxy that [`client`] uses, without its login.
+pub fn proxy() -> Option<String> {
+    variable(&[PROXY]).and_then(|proxy| proxy.rsplit('@').next().map(str::to_owned))
+}
+
+/// The first of these variables that is not empty.
+fn variable(names: &[&str]) -> Option<String> {
+    names.iter().find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
 }
 
 /// The same through a web proxy, for what is encrypted and not exempted by `NO_PROXY`.
 ///
 /// # Errors
-/// As [`client`], or the proxy is no URL.
+/// As [`client`].
 pub fn client_through(
     proxy: Option<&str>,
     authority: Option<&str>,
@@ -115,9 +131,10 @@ pub fn client_through(
         .retry(reqwest::retry::never())
         .no_proxy();
     if let Some(proxy) = proxy {
-        let except = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy")).unwrap_or_default();
+        let except = variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
         let except = NoProxy::from_string(&plain_hosts(&except));
-        client = client.proxy(Proxy::https(proxy).map_err(|error| why(&error))?.no_proxy(except));
+        let no_url = |_| Error::Proxy("is no URL; in a password write # / ? as %23 %2F %3F".into());
+        client = client.proxy(Proxy::https(proxy).map_err(no_url)?.no_proxy(except));
     }
     client.build().map_err(|error| why(&error))
 }
@@ -170,7 +187,22 @@ pub fn form(fields: &[(&str, &str)]) -> String {
 fn why(error: &reqwest::Error) -> Error {
     // The address, which may hold a secret, is in the error itself and not in its causes.
     let causes = std::iter::successors(error.source(), |cause| (**cause).source());
-    let words = causes.last().map_or_else(|| "the request is none".into(), ToString::to_string);
+    let causes: Vec<String> = causes.map(ToString::to_string).collect();
+    let mut words = causes.last().cloned().unwrap_or_else(|| "the request is none".into());
+    // hyper keeps the types of these errors to itself.
+    let is = |kind: &str| causes.iter().any(|cause| cause.starts_with(kind));
+    if is("tunnel error") {
+        return Error::Proxy(match words.trim_start_matches("tunnel error: ") {
+            "unsuccessful" => {
+                "refuses this host or port, or cannot reach it (NO_PROXY goes around it)".into()
+            }
+            "proxy authorization required" => "wants a login, or another one".into(),
+            words => format!("does not answer: {words}"),
+        });
+    }
+    if is("dns error") && proxy().is_none() && variable(&["HTTPS_PROXY", "https_proxy"]).is_some() {
+        words += &format!(" (HTTPS_PROXY is not read: set {PROXY})");
+    }
     match error.source().and_then(|cause| tls_error(cause, "it may speak plain HTTP")) {
         Some(error) => error,
         None if error.is_connect() => Error::Connect(words),

@@ -117,3 +117,26 @@ async fn a_proxy_is_asked_for_a_tunnel_and_sees_no_request() {
     drop(std::net::TcpStream::connect(url.trim_start_matches("http://")));
     assert_eq!(heard.join().unwrap(), "CONNECT acme.invalid:443 HTTP/1.1\r\n");
 }
+
+#[tokio::test]
+async fn a_proxy_that_fails_is_named_as_the_cause_without_its_password() {
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://orch:hunter2@{}", proxy.local_addr().unwrap());
+    let client = https::client_through(Some(&url), None, "test").unwrap();
+    let said = async || ask(client.get("https://acme.invalid/"), 100).await.unwrap_err().to_string();
+    for (status, words) in [(403, "refuses this host"), (407, "wants a login")] {
+        let answers = async {
+            let mut stream = proxy.accept().await.unwrap().0;
+            assert_ne!(stream.read(&mut [0; 1024]).await.unwrap(), 0);
+            stream.write_all(format!("HTTP/1.1 {status} No\r\n\r\n").as_bytes()).await.unwrap();
+            stream
+        };
+        let (said, _open) = tokio::join!(said(), answers);
+        assert!(said.starts_with(&format!("the proxy of ORCH_HTTPS_PROXY {words}")), "{said}");
+    }
+    drop(proxy);
+    assert!(said().await.contains("ORCH_HTTPS_PROXY does not answer: Connection refused"));
+    let no_url = https::client_through(Some("http://orch:hunter#2@proxy:3128"), None, "test");
+    let no_url = no_url.unwrap_err().to_string();
+    assert!(no_url.contains("ORCH_HTTPS_PROXY is no URL") && !no_url.contains("hunter"), "{no_url}");
+}
