@@ -29,6 +29,8 @@ const START: Duration = Duration::from_secs(90);
 const ROOT: (&str, &str) = ("cn=root,dc=example", "root-secret");
 /// Who may search people and groups.
 pub const ACCOUNT: (&str, &str) = ("cn=orch,dc=example", "orch-canary-account");
+/// Entries that one search lists.
+pub const MOST_FOUND: usize = 10;
 
 /// A directory. It ends with this value.
 #[derive(Debug)]
@@ -197,6 +199,7 @@ fn configuration(dir: &Path) -> String {
          TLSCertificateFile {dir}/certificate.pem\n\
          TLSCertificateKeyFile {dir}/key.pem\n\
          security simple_bind=64\n\
+         sizelimit {MOST_FOUND}\n\
          database mdb\n\
          suffix dc=example\n\
          rootdn {root}\n\

@@ -22,6 +22,9 @@ use super::{
 
 /// Groups of one person.
 const MAX_GROUPS: i32 = 1_000;
+/// Said only to somebody who had the password.
+const TOO_MANY_GROUPS: &str = "you are in more groups than the directory lists at once; an admin of the \
+                               cluster narrows --group-filter, or leaves --group-base out to read memberOf";
 /// Any entry.
 const ANY: &str = "(objectClass=*)";
 const MEMBER_OF: &str = "memberOf";
@@ -97,11 +100,13 @@ async fn converse(
             let names = own_names(&directory.people, (&user, &name), &values);
             let filters: String = names.iter().map(|own| fill(&search.filter, own, &name)).collect();
             let filter = if names.len() > 1 { format!("(|{filters})") } else { filters };
-            let found = session
-                .search((&search.base, Scope::Subtree), &filter, NOTHING, MAX_GROUPS)
-                .await
-                .map_err(unreachable)?;
-            found.into_iter().map(|entry| entry.name).collect()
+            match session.search((&search.base, Scope::Subtree), &filter, NOTHING, MAX_GROUPS).await {
+                // Others can log in, so this is no fault of the method.
+                Err(SessionError::Refused { code: Code::SizeLimitExceeded, .. }) => {
+                    return Err(LoginRefusal::Wrong(TOO_MANY_GROUPS.into()));
+                }
+                found => found.map_err(unreachable)?.into_iter().map(|entry| entry.name).collect(),
+            }
         }
     };
     // As the directory writes it, where it may be seen.

@@ -6,7 +6,7 @@ use std::process::Child;
 
 use tests::cluster::ctl::{Ctl, Said};
 use tests::cluster::{Cluster, Plan};
-use tests::directory::{ACCOUNT, Directory};
+use tests::directory::{ACCOUNT, Directory, MOST_FOUND};
 use tests::files;
 use tests::require::{Need, can_run};
 
@@ -136,6 +136,19 @@ fn the_groups_of_a_directory_say_what_people_may_and_say_it_anew_at_every_login(
     assert_eq!(said.code, 0, "the context knows the cluster: {said:?}");
     assert_eq!(roles(&ann), ["beamline:beamline=id23-1"]);
     assert_eq!(ann.say(&["scale", "ispyb=0", "--detach"]).code, DENIED);
+}
+
+#[test]
+fn a_person_in_too_many_groups_is_told_so_and_the_method_has_no_problem() {
+    if !can_run("login_many_groups", &[Need::Directory]) {
+        return;
+    }
+    let site = Site::open(1);
+    (0..MOST_FOUND)
+        .for_each(|number| site.directory.group(&format!("p{number}"), &["bob"]).expect("a group"));
+    let (_, said) = site.log_in("bob", "bob-secret");
+    assert!(said.code == DENIED && said.err.contains("--group-filter"), "{said:?}");
+    assert!(!site.cluster.ctl().ok(&["status"]).expect("shown").contains("login method"));
 }
 
 #[test]

@@ -48,7 +48,7 @@ pub(super) fn method(problems: &mut Problems, spec: &LoginMethodSpec, password: 
             || Dn::parse(&rule.group).is_some();
         problems.ensure(named, &path, || {
             format!(
-                "{} is no group of a directory; write its whole name, such as cn=admins,ou=groups,dc=example, or *",
+                "{} is no group of a directory; write its whole name, such as cn=admins,ou=groups,dc=example, or *; a comma within a name is \\,",
                 text::quote(&rule.group)
             )
         });
