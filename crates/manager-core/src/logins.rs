@@ -83,6 +83,8 @@ pub struct Proven {
 pub enum LoginRefusal {
     /// It is none; what whoever brought it may know.
     Wrong(String),
+    /// It is right, but what it says of the person cannot be used; what that person may know.
+    Unusable(String),
     /// Nobody could judge it; for admins.
     Unreachable(String),
 }
@@ -303,7 +305,7 @@ impl Manager {
         if let Some(tried) = name {
             match &answer {
                 Ok(_) => lead.logins.welcome(tried),
-                Err(LoginRefusal::Unreachable(_)) => lead.logins.forgive(&tried),
+                Err(LoginRefusal::Unusable(_) | LoginRefusal::Unreachable(_)) => lead.logins.forgive(&tried),
                 Err(LoginRefusal::Wrong(_)) => {}
             }
         }
@@ -316,6 +318,7 @@ impl Manager {
         let admitted = match admitted {
             Ok(proven) => self.admitted(&method, set, proven),
             Err(LoginRefusal::Wrong(why)) => Err(ApiError::new(ErrorCode::Unauthenticated, why)),
+            Err(LoginRefusal::Unusable(why)) => Err(ApiError::new(ErrorCode::Denied, why)),
             Err(LoginRefusal::Unreachable(why)) => {
                 self.warn(format!("login method {method} cannot judge anybody: {why}"));
                 let message = format!(

@@ -103,7 +103,7 @@ async fn converse(
             match session.search((&search.base, Scope::Subtree), &filter, NOTHING, MAX_GROUPS).await {
                 // Others can log in, so this is no fault of the method.
                 Err(SessionError::Refused { code: Code::SizeLimitExceeded, .. }) => {
-                    return Err(LoginRefusal::Wrong(TOO_MANY_GROUPS.into()));
+                    return Err(LoginRefusal::Unusable(TOO_MANY_GROUPS.into()));
                 }
                 found => found.map_err(unreachable)?.into_iter().map(|entry| entry.name).collect(),
             }

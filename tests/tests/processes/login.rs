@@ -146,8 +146,11 @@ fn a_person_in_too_many_groups_is_told_so_and_the_method_has_no_problem() {
     let site = Site::open(1);
     (0..MOST_FOUND)
         .for_each(|number| site.directory.group(&format!("p{number}"), &["bob"]).expect("a group"));
-    let (_, said) = site.log_in("bob", "bob-secret");
-    assert!(said.code == DENIED && said.err.contains("--group-filter"), "{said:?}");
+    // More often than a wrong password may be tried.
+    for _ in 0..5 {
+        let (_, said) = site.log_in("bob", "bob-secret");
+        assert!(said.code == DENIED && said.err.contains("--group-filter"), "{said:?}");
+    }
     assert!(!site.cluster.ctl().ok(&["status"]).expect("shown").contains("login method"));
 }
 
