@@ -170,8 +170,8 @@ pub async fn run(root: &Path) -> Result<()> {
     };
     let renewal = tokio::spawn(renewal.keep_fresh());
 
-    if let Some(proxy) = https::proxy() {
-        tracing::info!(proxy, "other servers are asked through a web proxy, unless NO_PROXY names them");
+    if https::has_proxy() {
+        tracing::info!("other servers are asked through ORCH_HTTPS_PROXY, unless NO_PROXY names them");
     }
     tracing::info!(member = %identity.member, cluster = %identity.cluster, %listen, %address, "ready");
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);

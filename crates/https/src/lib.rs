@@ -102,9 +102,9 @@ pub fn client(authority: Option<&str>, user_agent: &str) -> Result<Client, Error
     client_through(variable(&[PROXY]).as_deref(), authority, user_agent)
 }
 
-/// The web proxy that [`client`] uses, without its login.
-pub fn proxy() -> Option<String> {
-    variable(&[PROXY]).and_then(|proxy| proxy.rsplit('@').next().map(str::to_owned))
+/// Whether [`client`] uses a web proxy.
+pub fn has_proxy() -> bool {
+    variable(&[PROXY]).is_some()
 }
 
 /// The first of these variables that is not empty.
@@ -121,7 +121,7 @@ pub fn client_through(
     authority: Option<&str>,
     user_agent: &str,
 ) -> Result<Client, Error> {
-    let mut client = Client::builder()
+    let client = Client::builder()
         .tls_backend_preconfigured(tls(Trust::MachineAnd(authority))?)
         .user_agent(user_agent)
         .http1_only()
@@ -130,13 +130,12 @@ pub fn client_through(
         .redirect(Policy::none())
         .retry(reqwest::retry::never())
         .no_proxy();
-    if let Some(proxy) = proxy {
-        let except = variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
-        let except = NoProxy::from_string(&plain_hosts(&except));
-        let no_url = |_| Error::Proxy("is no URL; in a password write # / ? as %23 %2F %3F".into());
-        client = client.proxy(Proxy::https(proxy).map_err(no_url)?.no_proxy(except));
-    }
-    client.build().map_err(|error| why(&error))
+    let Some(proxy) = proxy else { return client.build().map_err(|error| why(&error)) };
+    let except = NoProxy::from_string(&plain_hosts(&variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default()));
+    // Its scheme is looked at only when the client is built.
+    Proxy::https(proxy).and_then(|proxy| client.proxy(proxy.no_proxy(except)).build()).map_err(|_| {
+        Error::Proxy("is no URL: write http://HOST:PORT, and # / ? in a password as %23 %2F %3F".into())
+    })
 }
 
 /// `NO_PROXY` without the `*.` and the ports that dockerd takes, and the library would look for in
@@ -200,7 +199,7 @@ fn why(error: &reqwest::Error) -> Error {
             words => format!("does not answer: {words}"),
         });
     }
-    if is("dns error") && proxy().is_none() && variable(&["HTTPS_PROXY", "https_proxy"]).is_some() {
+    if is("dns error") && !has_proxy() && variable(&["HTTPS_PROXY", "https_proxy"]).is_some() {
         words += &format!(" (HTTPS_PROXY is not read: set {PROXY})");
     }
     match error.source().and_then(|cause| tls_error(cause, "it may speak plain HTTP")) {

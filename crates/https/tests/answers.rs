@@ -136,7 +136,8 @@ async fn a_proxy_that_fails_is_named_as_the_cause_without_its_password() {
     }
     drop(proxy);
     assert!(said().await.contains("ORCH_HTTPS_PROXY does not answer: Connection refused"));
-    let no_url = https::client_through(Some("http://orch:hunter#2@proxy:3128"), None, "test");
-    let no_url = no_url.unwrap_err().to_string();
-    assert!(no_url.contains("ORCH_HTTPS_PROXY is no URL") && !no_url.contains("hunter"), "{no_url}");
+    for mistyped in ["http://orch:hunter#2@proxy:3128", "htp://orch:hunter2@proxy:3128"] {
+        let said = https::client_through(Some(mistyped), None, "test").unwrap_err().to_string();
+        assert!(said.contains("ORCH_HTTPS_PROXY is no URL") && !said.contains("hunter"), "{said}");
+    }
 }
