@@ -21,7 +21,7 @@ use model::{
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, Reply, Request as ApiRequest, Response as ApiResponse},
 };
-use pki::{CaCertificate, CertificateError, DeployToken, KeyAndCsr, LeafCertificate, PrivateKey};
+use pki::{CertificateError, DeployToken, KeyAndCsr, LeafCertificate, PrivateKey};
 use proto::{
     codec::Message as _,
     v1::{CallReply, CallRequest, ExecPiece, ExecReply, LogsReply, call_reply::Outcome, control_server},
@@ -43,6 +43,7 @@ use self::wire::{
 use super::{
     Context, bearer,
     bounds::{Caller, SMALL_CALL},
+    certificates::Verdict,
     ending,
     forward::Forwarder,
 };
@@ -494,15 +495,12 @@ impl Control {
     }
 
     /// Who a certificate (DER) that did not come by a handshake speaks for, and why it does not.
-    fn verify(&self, certificate: &[u8]) -> Result<Result<LeafCertificate, CertificateError>, Status> {
+    fn verify(&self, certificate: &[u8]) -> Result<Verdict, Status> {
         let news = self.context.shared.authority.borrow().clone();
-        let trusted = news.map_or_else(|| Ok(Vec::new()), |news| CaCertificate::all_from_pem(&news.bundle));
-        let trusted = trusted.map_err(|error| Status::internal(error.to_string()))?;
-        let now = now(std::time::Instant::now()).wall;
-        let mut verdicts = trusted.iter().map(|authority| authority.verify(certificate, now));
-        // Of several authorities the one that issued it says more than that it is another's.
-        let told = verdicts.find(|verdict| !matches!(verdict, Err(CertificateError::WrongCa { .. })));
-        Ok(told.unwrap_or_else(|| Err(CertificateError::Unacceptable("another authority issued it".into()))))
+        let authorities = news.as_ref().map_or("", |news| &news.bundle);
+        let verdict =
+            self.context.verifier.verify(authorities, certificate, now(std::time::Instant::now()).wall);
+        verdict.map_err(|error| Status::internal(error.to_string()))
     }
 
     /// The call as it is handed on: with what proves to the leader who asks, since it takes no manager's word for that.

@@ -6,6 +6,7 @@
 pub mod agents;
 pub mod bearer;
 pub mod bounds;
+mod certificates;
 pub mod control;
 pub mod forward;
 pub mod metrics;
@@ -68,6 +69,8 @@ pub struct Context {
     pub bounds: Bounds,
     /// What each address was answered lately.
     weights: Weights,
+    /// Judges certificates that come with a call.
+    verifier: Arc<certificates::Verifier>,
     /// What is counted between two scrapes.
     pub metrics: Metrics,
     /// Answers that many ask for at once.
@@ -99,6 +102,7 @@ impl Context {
             shared,
             streams,
             execs,
+            verifier: Arc::default(),
             backoff,
             rejections,
             waiting,

@@ -30,15 +30,14 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
     for (managers, goal) in [(1, Goal::AtMost(1.5)), (3, Goal::AtMost(2.5))] {
         let cluster = local(managers, 0)?;
-        let leader = cluster.leader()?;
-        let client = Client::of(cluster.ctl().config(), &cluster.address(leader))?;
+        let client = Client::of(cluster.ctl().config(), &cluster.address(cluster.leader()?))?;
         let (ours, floor) = block_on(single(&client, &cluster))?;
         let what = format!("commit, one client, {managers} manager(s) on one disk");
         let against = ours.p50().as_secs_f64() / floor.p50().as_secs_f64();
         let floor_said = format!("fdatasync {}", floor.said());
         table.judged(&what, ours.said(), floor_said, (ratio(&ours, &floor), against), goal);
         if managers == 3 {
-            beside_etcd(table, &cluster, &client, rounds)?;
+            beside_etcd(table, &cluster, rounds)?;
         }
     }
     Ok(())
@@ -58,7 +57,7 @@ async fn single(client: &Client, cluster: &Cluster) -> Result<(Times, Times)> {
 }
 
 /// Three managers and three members of etcd on one disk, in turns. Both sync on a majority before they answer.
-fn beside_etcd(table: &mut Table, cluster: &Cluster, client: &Client, rounds: usize) -> Result<()> {
+fn beside_etcd(table: &mut Table, cluster: &Cluster, rounds: usize) -> Result<()> {
     let address = cluster.address(0);
     let address = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
     let etcd = match Etcd::start(cluster.dir(), address) {
@@ -70,7 +69,13 @@ fn beside_etcd(table: &mut Table, cluster: &Cluster, client: &Client, rounds: us
     };
     // As many bytes as the managers are sent.
     let value = message(&Request::SetSettings(ClusterSettings::default()), PATIENCE)?.request.to_vec();
-    for (in_flight, goal) in [(1, None), (16, None), (256, Some(Goal::AtLeast(2.0)))] {
+    let rows =
+        [(1, false, None), (16, false, None), (256, false, Some(Goal::AtLeast(2.0))), (256, true, None)];
+    for (in_flight, asks_follower, goal) in rows {
+        // Asked anew: the lead may have changed while etcd was compiled.
+        let leader = cluster.leader()?;
+        let asked = if asks_follower { (leader + 1) % 3 } else { leader };
+        let client = Client::of(cluster.ctl().config(), &cluster.address(asked))?;
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
             let client = client.clone();
@@ -86,7 +91,9 @@ fn beside_etcd(table: &mut Table, cluster: &Cluster, client: &Client, rounds: us
                 }))?);
             }
         }
-        let what = format!("commits/s, {in_flight} in flight, 3 managers on one disk");
+        ensure!(cluster.leader()? == leader, "the lead changed during the measurement: run it again");
+        let way = if asks_follower { ", through a follower (etcd: its leader)" } else { "" };
+        let what = format!("commits/s, {in_flight} in flight, 3 managers on one disk{way}");
         let said = format!("{:.0}/s", median(ours.clone()));
         if theirs.is_empty() {
             table.row(&what, said, "-".into(), "-".into(), "-");

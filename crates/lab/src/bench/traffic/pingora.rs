@@ -9,7 +9,7 @@ use tests::{
     packages,
 };
 
-/// The current release.
+/// The release that is measured.
 pub const RELEASE: &str = "0.9.1";
 
 /// With the library for TLS that the mesh has.
