@@ -19,7 +19,6 @@ use tokio::{
     task::yield_now,
     time::{sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -116,7 +115,7 @@ impl Ports {
             proxy: self.proxy.clone(),
             http: self.http.clone(),
             places: self.places.clone(),
-            acceptor: secure::acceptor(&self.proxy, self.http.certificates.clone(), port)?,
+            acceptor: secure::Acceptor::new(&self.proxy, self.http.certificates.clone(), port)?,
             port,
         };
         let held = Arc::new(held);
@@ -148,7 +147,7 @@ struct Shared {
     proxy: Arc<ProxyState>,
     http: Arc<HttpState>,
     places: Admission,
-    acceptor: TlsAcceptor,
+    acceptor: secure::Acceptor,
     port: u16,
 }
 

@@ -10,7 +10,10 @@ use std::{error::Error as _, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use reqwest::{NoProxy, Proxy, StatusCode, header::HeaderMap, redirect::Policy};
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::{
+    CertificateError, ClientConfig, RootCertStore,
+    crypto::{CryptoProvider, ring::kx_group},
+};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
 pub use form_urlencoded::parse as parse_form;
@@ -90,8 +93,10 @@ pub fn tls(trust: Trust<'_>) -> Result<ClientConfig, Error> {
 
 /// The algorithms of TLS with servers and clients that are not the cluster's own.
 #[expect(deprecated, reason = "the provider with post-quantum key exchange is a large library in C")]
-pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+pub fn provider() -> Arc<CryptoProvider> {
+    // A client sends a key of the first, and most servers want that one.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() })
 }
 
 /// A client that trusts the machine's authorities and these (PEM), and goes by a name.

@@ -7,7 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::route::{HttpPort, IngressPort, PortTls};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::{
+    ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned, SupportedProtocolVersion,
+};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tests::wait;
@@ -66,6 +70,26 @@ fn write(dir: &Path, (certificate, key): &(String, String)) -> PortTls {
 
 fn der(pem: &str) -> CertificateDer<'static> {
     CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()
+}
+
+#[test]
+fn a_port_takes_the_key_that_a_client_sends_first_and_p384_where_it_has_no_other() {
+    let authority = Authority::found();
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let settings = HttpPort { tls: Some(write(mesh.dir.path(), &authority.host(1))), ..HttpPort::default() };
+    mesh.serve(&config(IngressPort { http: Some(settings), ..http(port, target) }, &[]));
+    for kx_groups in [vec![X25519, SECP256R1, SECP384R1], vec![SECP256R1, SECP384R1], vec![SECP384R1]] {
+        let first = kx_groups[0].name();
+        let mut roots = RootCertStore::empty();
+        roots.add(der(authority.pem())).unwrap();
+        let provider = Arc::new(CryptoProvider { kx_groups, ..(*https::provider()).clone() });
+        let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = Arc::new(config.unwrap().with_root_certificates(roots).with_no_client_auth());
+        let mut client = ClientConnection::new(config, "orch-manager".try_into().unwrap()).unwrap();
+        client.complete_io(&mut TcpStream::connect(("127.0.0.1", port)).unwrap()).unwrap();
+        assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full), "a second round trip");
+        assert_eq!(client.negotiated_key_exchange_group().map(|group| group.name()), Some(first));
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt, fs,
+    fmt, fs, io,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -21,14 +21,15 @@ use mesh::{
 use model::{acme, request::Waiting, route::PortTls};
 use pki::CaCertificate;
 use rustls::{
-    ServerConfig,
+    NamedGroup, ServerConfig,
     client::verify_server_name,
     server::{ClientHello, ParsedCertificate, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use time::OffsetDateTime;
-use tokio_rustls::TlsAcceptor;
+use tokio::net::TcpStream;
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 
 use crate::{directory::is_of_identity, mesh::proxy::ProxyState};
 
@@ -193,14 +194,42 @@ fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
 }
 
 /// Shakes hands on one port, by the table of the moment.
-pub fn acceptor(proxy: &Arc<ProxyState>, certificates: Arc<Certificates>, port: u16) -> Result<TlsAcceptor> {
-    let mut config = ServerConfig::builder_with_provider(https::provider())
-        // Clients are not ours, and some know only TLS 1.2, such as an early Java 8.
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_cert_resolver(Arc::new(OfPort { proxy: proxy.clone(), certificates, port }));
-    config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec(), HTTP1_0.to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(config)))
+#[derive(Clone)]
+pub struct Acceptor {
+    /// Without P-384. A server of rustls that has it insists on it, at the price of a round trip
+    /// and of four times the processor's time.
+    usual: Arc<ServerConfig>,
+    /// For a client that knows no other way to exchange keys.
+    with_p384: Arc<ServerConfig>,
+}
+
+impl Acceptor {
+    /// # Errors
+    /// None with the algorithms that are compiled in.
+    pub fn new(proxy: &Arc<ProxyState>, certificates: Arc<Certificates>, port: u16) -> Result<Self> {
+        let resolver = Arc::new(OfPort { proxy: proxy.clone(), certificates, port });
+        let config = |provider| {
+            let mut config = ServerConfig::builder_with_provider(provider)
+                // Clients are not ours, and some know only TLS 1.2, such as an early Java 8.
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_cert_resolver(resolver.clone());
+            config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec(), HTTP1_0.to_vec()];
+            anyhow::Ok(Arc::new(config))
+        };
+        Ok(Self { usual: config(rpc::tls::provider())?, with_p384: config(https::provider())? })
+    }
+
+    /// # Errors
+    /// The handshake fails.
+    pub async fn accept(self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let begun = LazyConfigAcceptor::new(Default::default(), socket).await?;
+        let is_usual = |offered: &[NamedGroup]| {
+            self.usual.crypto_provider().kx_groups.iter().any(|own| offered.contains(&own.name()))
+        };
+        let is_usual = begun.client_hello().named_groups().is_none_or(is_usual);
+        begun.into_stream(if is_usual { self.usual } else { self.with_p384 }).await
+    }
 }
 
 struct OfPort {

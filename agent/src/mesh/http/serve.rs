@@ -7,9 +7,12 @@ use tokio::{
     net::TcpStream,
     time::timeout,
 };
-use tokio_rustls::TlsAcceptor;
 
-use super::{engine, http2, secure::HTTP2, state::Arrival};
+use super::{
+    engine, http2,
+    secure::{Acceptor, HTTP2},
+    state::Arrival,
+};
 
 /// A handshake takes two round trips; whoever needs longer is broken or hostile.
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -25,7 +28,7 @@ pub async fn serve(arrival: Arrival, mut socket: TcpStream) {
 }
 
 /// Serves a connection that begins with a handshake.
-pub async fn serve_tls(arrival: Arrival, acceptor: TlsAcceptor, socket: TcpStream) {
+pub async fn serve_tls(arrival: Arrival, acceptor: Acceptor, socket: TcpStream) {
     let Ok(Ok(mut stream)) = timeout(HANDSHAKE, Box::pin(acceptor.accept(socket))).await else { return };
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
     if is_http2 {

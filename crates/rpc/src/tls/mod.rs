@@ -48,7 +48,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, ring::kx_group};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use tokio::net::TcpStream;
@@ -69,10 +69,13 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// The algorithms of all TLS within a cluster.
+/// The algorithms of all TLS within a cluster. Keys are exchanged by X25519 or P-256, which every
+/// client of TLS 1.3 has. With P-384 among them rustls would insist on that, at four times the cost
+/// of a handshake; and all agents shake hands with a new leader at once.
 #[expect(deprecated, reason = "the provider with post-quantum key exchange is a large library in C")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() })
 }
 
 /// The certificates of a bundle: one PEM text with the authority's, and after it those of authorities that it has replaced and that are
