@@ -6,7 +6,9 @@
 //!
 //! Reading order: [`args`] is the surface, [`cmd`] has one file per command, [`client`] talks to managers, [`context`]
 //! knows which, [`spec`] and [`value`] read what people write, [`wait`] judges whether a change has arrived,
-//! [`compose`] reads Compose files, [`ssh`] does things on other hosts, `oidc` and `terminal` ask people who log in, [`output`] writes, [`exit`] is how commands fail.
+//! [`compose`] reads Compose files, `yaml` has what it shares with [`spec`], [`ssh`] does things on
+//! other hosts, `oidc` and `terminal` ask people who log in, [`output`] writes, [`exit`] is how
+//! commands fail.
 
 pub mod args;
 pub mod client;
