@@ -203,7 +203,7 @@ async fn serve(shared: Shared, client: TcpStream, address: SocketAddr, place: Pl
             tcp::serve(&proxy, port, client, address, proxy_protocol).await;
         }
         Some(Understood::AsHttp { secure }) => {
-            let arrival = Arrival { proxy, http, port, client: address, secure, place, is_cut: false.into() };
+            let arrival = Arrival { proxy, http, port, client: address, secure, place };
             if secure {
                 Box::pin(http::serve_tls(arrival, acceptor, client)).await;
             } else {

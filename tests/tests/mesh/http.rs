@@ -1,7 +1,7 @@
 //! Layer 7.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -32,6 +32,36 @@ fn requests_of_one_connection_are_spread_over_the_replicas() {
     // A connection to a replica is kept for the next request. Who is slow is asked on another one
     // whether he answers at all.
     assert!(backends.iter().all(|backend| backend.connections() <= 2 + backend.asked()));
+}
+
+#[test]
+fn the_last_answer_of_a_connection_comes_together_with_its_end() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    mesh.serve(&config(http(port, target), &[1]));
+    // Sent apart, both may still be there by the time that a busy client looks.
+    let together = (0..100).filter(|_| {
+        let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        client.set_read_timeout(Some(LIMIT)).unwrap();
+        client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
+        assert!(client.read(&mut [0; 4096]).unwrap() > 0);
+        client.set_nonblocking(true).unwrap();
+        matches!(client.read(&mut [0]), Ok(0))
+    });
+    assert_eq!(together.count(), 100);
+}
+
+#[test]
+fn the_last_answer_reaches_a_client_that_has_sent_more_than_was_read() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backend = Backend::start(1, target);
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut client = Client::connect(port).unwrap();
+    client.send(b"GET /held HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
+    client.send(&[b'x'; 150_000]).unwrap();
+    wait::until_true("the request to arrive", LIMIT, || backend.requests() == 1).unwrap();
+    backend.release();
+    assert_eq!(client.receive().unwrap().status, 200);
 }
 
 #[test]

@@ -22,10 +22,13 @@ use mesh::{
     retry,
     table::Port,
 };
+use rustix::net::sockopt;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
+    net::TcpStream,
     time::{Instant, timeout},
 };
+use tokio_rustls::server::TlsStream;
 
 use super::{
     MAX_HEAD,
@@ -48,6 +51,24 @@ pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// The same for one whose upload goes on: browsers read an answer only when they have sent all.
 pub(super) const LINGER_IN_UPLOAD: Duration = Duration::from_secs(30);
 
+/// What carries a client's bytes.
+pub trait ClientStream: AsyncRead + AsyncWrite + Unpin {
+    /// The socket below it; `None` where other requests share that.
+    fn socket(&self) -> Option<&TcpStream>;
+}
+
+impl ClientStream for &mut TcpStream {
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+impl ClientStream for &mut TlsStream<TcpStream> {
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(self.get_ref().0)
+    }
+}
+
 /// A client's connection between its bytes and its requests.
 pub struct Client<'a, S> {
     /// Where it came to.
@@ -68,6 +89,8 @@ pub struct Client<'a, S> {
     continued: Option<usize>,
     /// Something may come that nobody is going to read.
     is_unread: bool,
+    /// An answer to a client of HTTP/1.0 broke off, which only a reset can tell it.
+    pub is_cut: bool,
 }
 
 /// A request whose head is there, and its body if that is kept.
@@ -118,7 +141,7 @@ enum Understood {
     },
 }
 
-impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
+impl<'a, S: ClientStream> Client<'a, S> {
     /// A connection of which nothing was read so far.
     pub fn new(arrival: &'a Arrival, stream: S) -> Self {
         let address = arrival.client.ip().to_string();
@@ -132,6 +155,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
             upload: None,
             continued: None,
             is_unread: false,
+            is_cut: false,
         }
     }
 
@@ -375,6 +399,22 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
         self.flush().await
     }
 
+    /// Writes all of the connection's last answer, with the connection's end in the same packet.
+    /// A packet costs more than all that is done here for a short answer.
+    ///
+    /// # Errors
+    /// The client has gone.
+    pub async fn send_last(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if let Some(socket) = self.stream.socket() {
+            // Without it the end takes a packet of its own.
+            let _ = sockopt::set_tcp_cork(socket, true);
+        }
+        self.send(bytes).await?;
+        // Not left to `close`, which discards what is held back if anything has come unread.
+        drop(self.stream.shutdown().await);
+        Ok(())
+    }
+
     /// Lets out what TLS holds back.
     ///
     /// # Errors
@@ -410,9 +450,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
         self.send(&out).await.is_ok() && !closes
     }
 
-    /// Ends the connection in order: TLS says so, a socket does when it is closed. Who is gone
-    /// already does not mind.
+    /// Ends the connection: with a reset if it [is cut](Self::is_cut), else in order. TLS says so,
+    /// a socket does when it is closed. Who is gone already does not mind.
     pub async fn close(mut self) {
+        if self.is_cut {
+            if let Some(socket) = self.stream.socket() {
+                // It ends either way.
+                let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+            }
+            return;
+        }
         let is_unread = self.is_unread || self.is_unfinished();
         if self.arrival.secure || is_unread {
             drop(self.stream.shutdown().await);

@@ -17,7 +17,7 @@ use tokio_util::either::Either;
 
 use super::{
     answer::{Begun, SWITCHING, Terms},
-    client::{Asked, Client},
+    client::{Asked, Client, ClientStream},
     engine::BUFFER,
     http2::replica::Http2Exchange,
     reply::{BODY_BROKEN, BODY_LATE, Reply, in_words, refuse},
@@ -123,19 +123,17 @@ impl ReplicaConn {
     ///
     /// # Errors
     /// The client broke off, or sends nonsense.
-    pub fn poll_upload<S>(&mut self, cx: &mut Context<'_>, client: &mut Client<'_, S>) -> Poll<io::Result<()>>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub fn poll_upload<S: ClientStream>(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut Client<'_, S>,
+    ) -> Poll<io::Result<()>> {
         client.poll_upload(cx, &mut self.transport)
     }
 
     /// Passes on the rest of a request's body after all of its answer, if that was a success: the
     /// client believes that the replica gets it.
-    pub async fn finish_upload<S>(mut self, client: &mut Client<'_, S>, status: u16)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub async fn finish_upload<S: ClientStream>(mut self, client: &mut Client<'_, S>, status: u16) {
         // A call of HTTP/2 is over with its answer.
         if !(200..300).contains(&status) || self.guard.is_none() {
             return;
@@ -155,17 +153,14 @@ impl ReplicaConn {
     ///
     /// # Errors
     /// There is no answer; the connection is of no use any more.
-    pub async fn ask<S>(
+    pub async fn ask<S: ClientStream>(
         &mut self,
         client: &mut Client<'_, S>,
         asked: &Asked,
         terms: Terms,
         cookie: Option<&str>,
         mut wait: Wait<'_>,
-    ) -> Result<Begun, Unanswered>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> Result<Begun, Unanswered> {
         let (bytes, mut sending, mut read) = (&asked.request.bytes[..], Sending::default(), Vec::new());
         if let Some(upload) = &mut client.upload {
             upload.offer(wait.timeout());
@@ -236,10 +231,7 @@ impl ReplicaConn {
     }
 
     /// Carries a WebSocket until both ends are done, or the replica has to go.
-    pub async fn carry<S>(mut self, client: &mut Client<'_, S>)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub async fn carry<S: ClientStream>(mut self, client: &mut Client<'_, S>) {
         let early = std::mem::take(&mut client.read);
         let Some(guard) = &self.guard else { return };
         if self.transport.write_all(&early).await.is_ok() {

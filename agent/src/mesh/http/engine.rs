@@ -18,14 +18,11 @@ use mesh::{
     table::{HttpRoute, Port, Replica},
 };
 use model::{id::ServiceId, route::Backend};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::Instant,
-};
+use tokio::time::Instant;
 
 use super::{
     answer::{Begun, SWITCHING, Terms},
-    client::{Asked, Client, Next},
+    client::{Asked, Client, ClientStream, Next},
     conn::{ReplicaConn, Unanswered},
     http2::{conn::Http2Conn, replica::Http2Exchange},
     pool::since,
@@ -51,10 +48,11 @@ thread_local! {
 /// Serves a connection until it ends. One that speaks HTTP/2 is given back, with what was read of
 /// it. `is_refused` is set ahead of our answer to a call of gRPC that no replica has begun with,
 /// though one was sent some of it.
-pub async fn serve<S>(arrival: &Arrival, stream: S, is_refused: Option<&AtomicBool>) -> Option<(Vec<u8>, S)>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub async fn serve<S: ClientStream>(
+    arrival: &Arrival,
+    stream: S,
+    is_refused: Option<&AtomicBool>,
+) -> Option<(Vec<u8>, S)> {
     let (mut client, mut is_first) = (Client::new(arrival, stream), true);
     loop {
         let goes_on = match client.next(std::mem::take(&mut is_first)).await {
@@ -71,24 +69,19 @@ where
             Next::Over => false,
         };
         if !goes_on {
-            if !arrival.is_cut.load(Ordering::Relaxed) {
-                client.close().await;
-            }
+            client.close().await;
             return None;
         }
     }
 }
 
 /// Has one request answered; whether the client's connection takes another one.
-async fn answer<S>(
+async fn answer<S: ClientStream>(
     arrival: &Arrival,
     client: &mut Client<'_, S>,
     asked: &Asked,
     is_refused: Option<&AtomicBool>,
-) -> bool
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> bool {
     let proxy = &arrival.proxy;
     let mut table = proxy.table.load_full();
     if let Some(answer) = table.challenge(asked.request.path()) {
@@ -159,16 +152,13 @@ fn note(arrival: &Arrival, route: &HttpRoute, asked: &Asked) -> Note {
 }
 
 /// Answers a request to a service in our own words, which is counted and noted.
-async fn refuse<S>(
+async fn refuse<S: ClientStream>(
     client: &mut Client<'_, S>,
     service: ServiceId,
     refusal: Reply,
     asked: &Asked,
     note: &mut Note,
-) -> bool
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> bool {
     let status = refusal.status().as_u16();
     client.arrival.proxy.balancer().refuse(service, status);
     note.refused(status);
@@ -210,10 +200,7 @@ enum Ran {
 }
 
 impl Exchange<'_> {
-    async fn run<S>(&self, client: &mut Client<'_, S>, note: &mut Note) -> Ran
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn run<S: ClientStream>(&self, client: &mut Client<'_, S>, note: &mut Note) -> Ran {
         let proxy = &self.arrival.proxy;
         let service = &*self.route.service;
         let cookies = if self.route.settings.sticky { self.asked.request.cookies() } else { "".into() };
@@ -342,17 +329,14 @@ impl Exchange<'_> {
     }
 
     /// Passes an answer on; whether the client's connection takes another request.
-    async fn pass_on<S>(
+    async fn pass_on<S: ClientStream>(
         &self,
         client: &mut Client<'_, S>,
         begun: Begun,
         conn: ReplicaConn,
         ticket: Ticket,
         note: &mut Note,
-    ) -> bool
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> bool {
         let Begun { status, out, data, body, is_kept, closes, is_endless } = begun;
         note.answered(status);
         note.passed(data);
@@ -373,7 +357,7 @@ impl Exchange<'_> {
             None => {
                 // Free for the next request before the client has this answer.
                 self.give_back((is_kept && !client.is_unfinished()).then_some(conn), ticket);
-                client.send(&out).await
+                if closes { client.send_last(&out).await } else { client.send(&out).await }
             }
             Some(body) => match pump::pump(client, conn, body, out, note).await {
                 Ok((conn, _)) if client.is_uploading() => {
@@ -395,7 +379,7 @@ impl Exchange<'_> {
             }
         } else if is_endless && !(status >= 400 && client.is_unfinished()) {
             // A replica that refuses an upload resets its connection too, after all of its answer.
-            self.arrival.is_cut.store(true, Ordering::Relaxed);
+            client.is_cut = true;
         }
         passed.is_ok() && !closes
     }

@@ -8,12 +8,14 @@ use std::{
 };
 
 use mesh::http1::body::Body;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::Instant,
-};
+use tokio::time::Instant;
 
-use super::{client::Client, conn::ReplicaConn, engine::BUFFER, upload::Upload};
+use super::{
+    client::{Client, ClientStream},
+    conn::ReplicaConn,
+    engine::BUFFER,
+    upload::Upload,
+};
 use crate::mesh::access::Note;
 
 /// An answer that does not move for this long is given up: its replica hangs.
@@ -38,16 +40,13 @@ struct Pump<'a> {
 /// # Errors
 /// Either side broke off, or the replica has to go: the client sees that its answer is not whole
 /// when its connection closes.
-pub async fn pump<S>(
+pub async fn pump<S: ClientStream>(
     client: &mut Client<'_, S>,
     mut conn: ReplicaConn,
     rest: Body,
     out: Vec<u8>,
     note: &mut Note,
-) -> io::Result<(ReplicaConn, bool)>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> io::Result<(ReplicaConn, bool)> {
     let mut pump = Pump { rest, note, out, written: 0, is_whole: true, stands: None };
     let cut = conn.cut();
     tokio::select! {
@@ -59,15 +58,12 @@ where
 }
 
 impl Pump<'_> {
-    fn poll<S>(
+    fn poll<S: ClientStream>(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut Client<'_, S>,
         conn: &mut ReplicaConn,
-    ) -> Poll<io::Result<()>>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> Poll<io::Result<()>> {
         if client.is_uploading() {
             let _ = conn.poll_upload(cx, client)?;
             // The answer may stand for as long as the upload moves.
@@ -89,15 +85,12 @@ impl Pump<'_> {
     }
 
     /// Moves something; whether that was the last of it.
-    fn poll_move<S>(
+    fn poll_move<S: ClientStream>(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut Client<'_, S>,
         conn: &mut ReplicaConn,
-    ) -> Poll<io::Result<bool>>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> Poll<io::Result<bool>> {
         if self.written < self.out.len() {
             return client.poll_write(cx, &self.out[self.written..]).map_ok(|written| {
                 self.written += written;

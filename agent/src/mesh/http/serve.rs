@@ -1,6 +1,6 @@
 //! A client's connection, as it comes in.
 
-use std::{io::Cursor, sync::atomic::Ordering, time::Duration};
+use std::{io::Cursor, time::Duration};
 
 use tokio::{
     io::{AsyncReadExt, join},
@@ -20,7 +20,7 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 /// Serves a plain connection: HTTP/1.1, or HTTP/2 when it begins so.
 pub async fn serve(arrival: Arrival, mut socket: TcpStream) {
     let Some((read, _)) = engine::serve(&arrival, &mut socket, None).await else {
-        return reset_if_cut(&arrival, &socket);
+        return;
     };
     let (reader, writer) = socket.into_split();
     let whole = join(Cursor::new(read).chain(reader), writer);
@@ -35,13 +35,5 @@ pub async fn serve_tls(arrival: Arrival, acceptor: Acceptor, socket: TcpStream) 
         Box::pin(http2::client::serve(arrival, stream)).await;
     } else {
         drop(engine::serve(&arrival, &mut stream, None).await);
-        reset_if_cut(&arrival, stream.get_ref().0);
-    }
-}
-
-fn reset_if_cut(arrival: &Arrival, socket: &TcpStream) {
-    if arrival.is_cut.load(Ordering::Relaxed) {
-        // It ends either way.
-        let _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));
     }
 }

@@ -1,10 +1,6 @@
 //! What the HTTP connections share beyond what all connections do, and one of them as it came in.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use rpc::admission::Place;
 
@@ -53,6 +49,4 @@ pub struct Arrival {
     pub secure: bool,
     /// Among all connections.
     pub place: Place,
-    /// An answer to a client of HTTP/1.0 broke off, which only a reset can tell it.
-    pub is_cut: AtomicBool,
 }

@@ -12,13 +12,10 @@ use std::{
 };
 
 use mesh::http1::body::Body;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::Instant,
-};
+use tokio::{io::AsyncWrite, time::Instant};
 
 use super::{
-    client::Client,
+    client::{Client, ClientStream},
     engine::BUFFER,
     kept::{BODY_IDLE, Budget, Kept, SMALL_BODY, body_time},
     pump::ANSWER_IDLE,
@@ -157,7 +154,7 @@ impl Upload {
         replica: &mut R,
     ) -> Poll<io::Result<()>>
     where
-        S: AsyncRead + AsyncWrite + Unpin,
+        S: ClientStream,
         R: AsyncWrite + Unpin,
     {
         while self.end == End::Open {
@@ -195,10 +192,11 @@ impl Upload {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_take<S>(&mut self, cx: &mut Context<'_>, client: &mut Client<'_, S>) -> Poll<io::Result<()>>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    fn poll_take<S: ClientStream>(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut Client<'_, S>,
+    ) -> Poll<io::Result<()>> {
         BUFFER.with_borrow_mut(|buffer| {
             // With the whole body here nothing is read, and the word would follow the answer.
             if client.read.is_empty() && std::mem::take(&mut self.expects) {

@@ -34,6 +34,7 @@ use mesh::http1::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
     time::{sleep, timeout},
 };
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -41,7 +42,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use super::text::{self, Text};
 use crate::mesh::http::{
     MAX_HEAD,
-    client::{LINGER, LINGER_IN_UPLOAD},
+    client::{ClientStream, LINGER, LINGER_IN_UPLOAD},
     engine,
     pump::ANSWER_IDLE,
     state::{Arrival, HEAD, IDLE},
@@ -258,6 +259,12 @@ impl Drop for Stream {
             let read = async move { while let Ok(Some(Ok(_))) = timeout(LINGER, rest.frame()).await {} };
             tokio::spawn(timeout(LINGER_IN_UPLOAD, read));
         }
+    }
+}
+
+impl ClientStream for Stream {
+    fn socket(&self) -> Option<&TcpStream> {
+        None
     }
 }
 
