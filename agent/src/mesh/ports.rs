@@ -54,7 +54,10 @@ struct Open {
 
 /// Dropping it closes the listener; accepted connections go on.
 #[derive(Debug)]
-struct Listening(CancellationToken);
+struct Listening {
+    socket: Socket,
+    stop: CancellationToken,
+}
 
 impl Ports {
     /// None so far. They will be on this address, or on all. `directory`: where is kept whose ports others are.
@@ -79,6 +82,13 @@ impl Ports {
             match self.open(port, claims) {
                 Ok(listening) => drop(ports.insert(port, listening)),
                 Err(why) => problems.push(format!("port {port}{}: {why}", Waiting::IS_CLOSED)),
+            }
+        }
+        // Not only when it is opened: a port keeps its socket when it gets another protocol.
+        for (port, listening) in ports {
+            let is_http = matches!(table.ports.get(port), Some(Port::Http(_)));
+            if let Err(error) = socket::defer_accept(&listening.socket, is_http) {
+                tracing::debug!(port, %error, "TCP_DEFER_ACCEPT stays as it is");
             }
         }
         problems
@@ -109,8 +119,7 @@ impl Ports {
     fn listen(&self, port: u16) -> Result<Listening> {
         let (listener, held) = self.proxy.sockets.listen_for_clients(self.address, port)?;
         socket::tune_listener(&listener)?;
-        let stop = CancellationToken::new();
-        let listening = Listening(stop.clone());
+        let listening = Listening { socket: listener, stop: CancellationToken::new() };
         let shared = Shared {
             proxy: self.proxy.clone(),
             http: self.http.clone(),
@@ -120,8 +129,8 @@ impl Ports {
         };
         let held = Arc::new(held);
         self.proxy.workers.spawn_on_each(|| {
-            let (held, stopped) = (held.clone(), stop.clone());
-            let accepting = accept(shared.clone(), listener.try_clone()?);
+            let (held, stopped) = (held.clone(), listening.stop.clone());
+            let accepting = accept(shared.clone(), listening.socket.try_clone()?);
             Ok(self.proxy.connections.track_future(async move {
                 let _held = held;
                 stopped.run_until_cancelled(accepting).await;
@@ -137,7 +146,7 @@ impl Ports {
 
 impl Drop for Listening {
     fn drop(&mut self) {
-        self.0.cancel();
+        self.stop.cancel();
     }
 }
 

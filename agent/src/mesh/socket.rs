@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, os::fd::AsFd, time::Duration};
 
+use nix::{libc, setsockopt_impl, sockopt_impl, sys::socket::setsockopt};
 use rustix::net::sockopt;
 
 /// Silent connections are probed after this long.
@@ -12,6 +13,21 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// reconnects.
 const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const CLIENT_KEEPALIVE_PROBES: u32 = 7;
+
+sockopt_impl!(
+    /// For how many seconds the kernel keeps a connection that has sent nothing from `accept`.
+    DeferAccept,
+    SetOnly,
+    libc::IPPROTO_TCP,
+    libc::TCP_DEFER_ACCEPT,
+    usize
+);
+
+/// Has connections accepted only with their first bytes, or after a second without any: a thread is
+/// then woken once for a new client, not twice. Not for protocols whose server speaks first.
+pub fn defer_accept(listener: impl AsFd, defers: bool) -> io::Result<()> {
+    Ok(setsockopt(&listener, DeferAccept, &defers.into())?)
+}
 
 /// For a published port. What is set on a listening socket holds for all that it accepts.
 pub fn tune_listener(socket: impl AsFd) -> io::Result<()> {

@@ -64,6 +64,32 @@ fn the_last_answer_reaches_a_client_that_has_sent_more_than_was_read() {
     assert_eq!(client.receive().unwrap().status, 200);
 }
 
+/// Whether the kernel keeps a new connection to a port from whoever listens there.
+fn is_deferred(port: u16) -> bool {
+    let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let ends = [port, client.local_addr().unwrap().port()].map(|port| format!(":{port:04X}"));
+    let tables = ["tcp", "tcp6"].map(|table| std::fs::read_to_string(format!("/proc/net/{table}")));
+    tables.iter().flatten().flat_map(|table| table.lines()).any(|line| {
+        const SYN_RECV: &str = "03";
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        fields[1].ends_with(&ends[0]) && fields[2].ends_with(&ends[1]) && fields[3] == SYN_RECV
+    })
+}
+
+#[test]
+fn a_silent_client_waits_in_the_kernel_only_while_its_port_speaks_http() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    for _ in 0..2 {
+        mesh.serve(&config(http(port, target), &[1]));
+        // After a second it is accepted, and a busy test may look later than that.
+        wait::until_true("a connection to be deferred", LIMIT, || is_deferred(port)).unwrap();
+        // A database greets first, and would do so a second late.
+        mesh.serve(&config(tcp(port, target), &[1]));
+        wait::until_true("a connection to be accepted at once", LIMIT, || !is_deferred(port)).unwrap();
+    }
+}
+
 #[test]
 fn no_repeatable_request_fails_when_a_replica_is_killed_under_load() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
