@@ -33,6 +33,8 @@ const VOLUME_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) struct Prepare {
     /// The image that the attempt before ran, by the engine's id; empty where there was none.
     ran: Arc<str>,
+    /// The pull has failed, and [`ran`](Self::ran) is tried in its place.
+    falls_back: bool,
     /// Which of [`candidates`](Self::candidates) to try.
     pub candidate: usize,
     /// The image was pulled for this attempt.
@@ -168,6 +170,9 @@ impl Prepare {
 
     /// The name to create with.
     pub(crate) fn image(&self, assignment: &Assignment) -> String {
+        if self.falls_back {
+            return self.ran.to_string();
+        }
         let mut candidates = self.candidates(assignment);
         candidates.swap_remove(self.candidate.min(candidates.len() - 1)).into_owned()
     }
@@ -186,6 +191,12 @@ impl Prepare {
         error: &EngineError,
         alone: bool,
     ) -> Failure {
+        // `docker rmi --force` takes only the names of an image that a container runs.
+        let may_be_here = Image::of(assignment).has_digest() && !self.ran.is_empty();
+        if may_be_here && error.kind != EngineErrorKind::Unavailable {
+            (self.falls_back, self.missing) = (true, false);
+            return Failure::Retry(Duration::ZERO);
+        }
         let image = Image::of(assignment).pullable().unwrap_or_else(|| (&assignment.container.image).into());
         let message = format!("{NO_IMAGE}{image}: {}", error.message);
         if self.begun.explains(error) {
@@ -209,6 +220,10 @@ impl Prepare {
     /// The engine does not have the image under the name that was tried.
     pub(crate) fn image_missing(&mut self, assignment: &Assignment) -> Failure {
         let image = &assignment.container.image;
+        if std::mem::take(&mut self.falls_back) {
+            (self.ran, self.missing) = (Arc::default(), true);
+            return Failure::Retry(PULL_PAUSE);
+        }
         if self.candidate + 1 < self.candidates(assignment).len() {
             self.candidate += 1;
             return Failure::Retry(Duration::ZERO);

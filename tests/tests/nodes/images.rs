@@ -134,6 +134,23 @@ fn moved_tag_splits_no_service_and_a_registry_that_is_down_stops_nobody() {
 }
 
 #[test]
+fn replica_whose_image_has_lost_its_names_comes_back_without_the_registry() {
+    let Some(place) = Place::start("names removed", &registry::Plan::default()) else { return };
+    place.declare_plain();
+    place.create(1, &["--constraint", &format!("node.hostname=={}", place.cluster.node(1).name())]);
+    let (engine, before) = (place.cluster.node(1).engine(), place.images());
+    let image = place.registry.image(&format!("mx/web@{}", place.first));
+    let running = || place.cluster.containers("web").into_iter().find(|container| container.running);
+    let victim = running().expect("a container").id;
+    engine.docker(&["rmi", "--force", &image]).expect("its names are removed");
+    place.registry.stop().expect("stopped");
+    engine.docker(&["kill", &victim]).expect("killed");
+    let next = || running().filter(|container| container.id != victim);
+    place.cluster.ask("another container", PATIENCE, next).expect("it comes back");
+    assert_eq!(place.images(), before);
+}
+
+#[test]
 fn stack_is_released_when_its_tag_has_moved_and_only_then() {
     let Some(place) = Place::start("moved tag of a stack", &registry::Plan::default()) else { return };
     place.declare_plain();
