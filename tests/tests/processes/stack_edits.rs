@@ -642,6 +642,30 @@ fn rollback_does_not_go_past_a_deployment_that_changed_only_a_job_or_a_cron() {
 }
 
 #[test]
+fn deployment_that_is_repeated_after_its_timeout_is_one_for_a_rollback() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let deploy = |[web, hour]: [u8; 2], more: &[&str]| {
+        // The second release of it waits for a node.
+        let web = format!("environment: [A={web}], deploy: {{ replicas: {} }}", u8::from(web % 2 == 0));
+        let cron = format!("x-orch: {{ schedule: '0 {hour} 1 1 *' }}, deploy: {{}}");
+        deploy(&cluster, &[("web", &web), ("dump", &cron)], more)
+    };
+    let rollback = || cluster.ctl().say(&["stack", "rollback", "s", "--detach"]);
+    let cut_and_repeat = |files| {
+        ends(deploy(files, &["--timeout", "3s"]), 7, "");
+        ends(deploy(files, &["--detach"]), 0, "");
+    };
+    ends(deploy([1, 1], &[]), 0, "");
+    cut_and_repeat([2, 2]);
+    ends(rollback(), 0, "cron s-dump stays as it is");
+    // What comes after the repetition is a deployment of its own again.
+    ends(deploy([3, 2], &[]), 0, "");
+    cut_and_repeat([4, 4]);
+    ends(deploy([4, 5], &["--detach"]), 0, "");
+    ends(rollback(), 5, "changed cron s-dump and no service");
+}
+
+#[test]
 fn a_renamed_volume_is_told_with_the_way_to_its_data() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let run = |verb: &str, key: &str, fields: &str| {

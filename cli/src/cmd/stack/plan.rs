@@ -26,8 +26,10 @@ use crate::{
     spec::file,
 };
 
-/// Names of removed services that one label holds.
+/// Names of removed services, or of crons, that one label holds.
 const MAX_NOTED: usize = 16;
+/// The label with the crons that a service's deployment changes at its end, separated by commas.
+const CRONS: &str = "orch.stack.crons";
 
 /// What of a stack is in the cluster.
 #[derive(Debug, Default)]
@@ -173,6 +175,16 @@ impl Present {
     pub fn newest(&self, kind: ItemKind, name: &str) -> Option<u64> {
         let item = self.items.iter().find(|item| (item.spec.kind, &*item.spec.name) == (kind, name))?;
         Some(item.versions.last()?.number)
+    }
+
+    /// The [`stamp`] of the last deployment, if that was to change a cron and has not come so far,
+    /// as after `--timeout`. Whoever repeats it finishes it: as a deployment of its own, the cron's
+    /// change would stand in the way of `stack rollback`.
+    fn owing(&self, cron: &str) -> Option<u64> {
+        let last = self.services.iter().map(|service| &service.spec).max_by_key(|spec| stamp(spec))?;
+        let is_noted = last.labels.get(CRONS)?.split(',').any(|name| name == cron);
+        let own = self.crons.iter().find(|known| known.name == cron).and_then(|known| stamp(&known.job));
+        stamp(last).filter(|last| is_noted && own < Some(*last))
     }
 
     /// A service by its name.
@@ -400,11 +412,18 @@ impl Plan {
             plan.spec.template.container.networks = spec.template.container.networks;
             plan
         });
+        let mut services: Vec<ServicePlan> = services.collect();
+        let is_repeated = services.iter().all(|service| service.change == Change::Same);
+        let crons = stack.crons.iter().filter_map(|cron| {
+            self::cron(cron, present, present.owing(&cron.name).filter(|_| is_repeated).unwrap_or(now))
+        });
+        let crons: Vec<_> = crons.collect();
+        note(&mut services, CRONS, crons.iter().map(|(cron, _)| &cron.name));
         Self {
             networks: stack.networks.iter().filter(is_new).cloned().collect(),
             files: stack.files.iter().map(|file| (file.clone(), !known(file))).collect(),
-            services: services.collect(),
-            crons: stack.crons.iter().filter_map(|cron| self::cron(cron, present, now)).collect(),
+            services,
+            crons,
             surplus: surplus(stack, present),
         }
     }
@@ -415,10 +434,8 @@ impl Plan {
         let replaced = self.services.iter().filter(|service| service.change == Change::Again);
         let gone = replaced.map(|service| &service.name).chain(&self.surplus.services);
         let gone = gone.filter(|name| present.service(name).is_some_and(|known| known.job.is_none()));
-        let names = gone.map(String::as_str).take(MAX_NOTED).collect::<Vec<_>>().join(",");
-        for service in self.services.iter_mut().filter(|_| !names.is_empty()) {
-            service.spec.labels.insert(REMOVED.to_owned(), names.clone());
-        }
+        let gone: Vec<String> = gone.cloned().collect();
+        note(&mut self.services, REMOVED, &gone);
     }
 
     /// A service to which a later deployment than those of `before` has given another declaration
@@ -436,6 +453,14 @@ impl Plan {
     /// Whether services or crons change.
     pub fn changes_services(&self) -> bool {
         !self.crons.is_empty() || self.services.iter().any(|service| service.change != Change::Same)
+    }
+}
+
+/// Gives services a label with these names, if there are any.
+fn note<'a>(services: &mut [ServicePlan], label: &str, names: impl IntoIterator<Item = &'a String>) {
+    let names = names.into_iter().map(String::as_str).take(MAX_NOTED).collect::<Vec<_>>().join(",");
+    for service in services.iter_mut().filter(|_| !names.is_empty()) {
+        service.spec.labels.insert(label.to_owned(), names.clone());
     }
 }
 
@@ -648,7 +673,7 @@ pub fn digest(spec: &ServiceSpec) -> String {
 /// Every value of a declaration that is no default, by its path. Versions of files change by themselves.
 fn flat(spec: &ServiceSpec) -> BTreeMap<String, Value> {
     let mut spec = spec.clone();
-    spec.labels.retain(|key, _| ![DIGEST, DEPLOYED, REMOVED].contains(&key.as_str()));
+    spec.labels.retain(|key, _| ![DIGEST, DEPLOYED, REMOVED, CRONS].contains(&key.as_str()));
     spec.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
     let mut fields = BTreeMap::new();
     flatten(&mut fields, String::new(), file::tree(&spec));
