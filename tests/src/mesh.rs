@@ -1,6 +1,7 @@
 //! A mesh process without an agent: the identity that it wants to find, and the agent's end of its control socket.
 
 use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,8 +10,11 @@ use anyhow::{Context, Result};
 use mesh::control::{AgentFrame, MeshConfig, MeshFrame};
 use model::id::{ClusterId, MemberId, NodeId};
 use model::identity::{CertName, Identity};
+use model::route::PortTls;
 use model::time::WallTime;
 use pki::{ClusterCa, KeyAndCsr};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
 
 use crate::wait;
 
@@ -43,6 +47,35 @@ impl Authority {
         self.issue(Identity::Manager(MemberId(1)), serial)
     }
 
+    /// Writes a certificate of [`host`](Self::host) and its key into a directory, for a published
+    /// port.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn site(&self, directory: &Path) -> Result<PortTls> {
+        let (chain, key) = self.host(1)?;
+        let path = directory.join("site.pem").display().to_string();
+        std::fs::write(&path, chain + &key)?;
+        Ok(PortTls { certificate: path.clone(), key: path, ..PortTls::default() })
+    }
+
+    /// Speaks TLS with a port that has such a certificate, without an earlier session and with the
+    /// key exchanges that browsers offer. The handshake begins with the first flush, and its end
+    /// goes out in one piece with what was written by then.
+    ///
+    /// # Errors
+    /// The authority's certificate cannot be read.
+    pub fn greet(&self, socket: TcpStream) -> Result<impl Read + Write + use<>> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(self.pem().as_bytes())?)?;
+        let config = ClientConfig::builder_with_provider(https::provider())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let connection = ClientConnection::new(config.into(), "orch-manager".try_into()?)?;
+        Ok(Greeting(StreamOwned::new(connection, socket)))
+    }
+
     /// Writes a node's identity as the agent does.
     ///
     /// # Errors
@@ -66,6 +99,25 @@ impl Authority {
         let name = CertName { cluster: CLUSTER, identity };
         let certificate = self.0.issue(pair.csr_pem.as_bytes(), &name, MONTH, now()?, serial)?;
         Ok((certificate, pair.key_pem()))
+    }
+}
+
+/// A stream of rustls would finish its handshake before it takes anything.
+struct Greeting(StreamOwned<ClientConnection, TcpStream>);
+
+impl Read for Greeting {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+impl Write for Greeting {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.conn.writer().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.0.flush()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A time says little on a shared machine, and half the speed can be lost in steps that no measurement tells from noise. Instructions,
 //! allocations, system calls and syncs are the same in every run. The pieces of a manager's work are in `crates/sim/src/counts`, and [`proxy`]
-//! has a request.
+//! has requests, connections and handshakes.
 //!
 //! Reading order: this file, [`callgrind`], [`proxy`], [`record`].
 
@@ -27,7 +27,7 @@ use record::Record;
 const OF_A_MANAGER: [&str; 6] = ["commit", "batch", "placement", "spread", "report", "snapshot"];
 /// The function of that program which is looked at.
 const COUNTED: &str = "sim::counts::counted";
-/// How often the requests are counted at most.
+/// How often a piece of the proxy is counted at most.
 const TRIES: usize = 5;
 
 /// Options of `counts`.
@@ -69,12 +69,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 /// All pieces at once.
 fn count(record: &Record) -> Result<Record> {
     let (simulator, agent) = (simulator()?, Binaries::get()?.agent);
+    let (simulator, agent) = (&simulator, &agent);
     let costs = thread::scope(|scope| {
-        let request = scope.spawn(|| count_request(&agent, record));
-        let pieces = OF_A_MANAGER.map(|piece| scope.spawn(|| count_piece(&simulator, piece)));
-        let names = OF_A_MANAGER.into_iter().chain(["request"]);
-        let counted = names.zip(pieces.into_iter().chain([request]));
-        let joined = counted.map(|(name, thread)| {
+        let of_proxy =
+            proxy::PIECES.map(|piece| (piece.name, scope.spawn(move || count_proxy(agent, piece, record))));
+        let of_manager = OF_A_MANAGER.map(|name| (name, scope.spawn(move || count_piece(simulator, name))));
+        let joined = of_proxy.into_iter().chain(of_manager).map(|(name, thread)| {
             let cost = thread.join().expect("a failure is an error").with_context(|| name.to_owned())?;
             Ok((name.to_owned(), cost))
         });
@@ -85,13 +85,14 @@ fn count(record: &Record) -> Result<Record> {
 
 /// The proxy has real timers. On a busy machine they fire, which only ever adds work or ends a
 /// request; what the code has made dearer is so in every try.
-fn count_request(agent: &Path, record: &Record) -> Result<Cost> {
-    let count = || proxy::count(agent, &empty("request")?);
+fn count_proxy(agent: &Path, piece: proxy::Piece, record: &Record) -> Result<Cost> {
+    let name = piece.name;
+    let count = || proxy::count(agent, piece, &empty(name)?);
     for _ in 1..TRIES {
         match count() {
-            Ok(cost) if !record.is_exceeded("request", &cost) => return Ok(cost),
-            Ok(cost) => println!("request: counted again after {cost:?}"),
-            Err(error) => println!("request: counted again after: {error:#}"),
+            Ok(cost) if !record.is_exceeded(name, &cost) => return Ok(cost),
+            Ok(cost) => println!("{name}: counted again after {cost:?}"),
+            Err(error) => println!("{name}: counted again after: {error:#}"),
         }
     }
     count()

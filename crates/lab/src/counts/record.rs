@@ -13,7 +13,7 @@ use super::callgrind::Cost;
 const SLACK: f64 = 0.05;
 
 const HEAD: &str = "\
-# What fixed pieces of work cost, as `cargo xtask counts` counts it in the simulator's build (the request: in that of the tests) on x86-64.
+# What fixed pieces of work cost, as `cargo xtask counts` counts it in the simulator's build (the proxy's: in that of the tests) on x86-64.
 # `cargo xtask counts --update` writes this file. The message of a commit that raises a figure says why.
 ";
 
