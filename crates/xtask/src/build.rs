@@ -12,8 +12,9 @@ pub struct Build {
     release: bool,
 }
 
-/// The program with the commands.
-pub const LAB: Build = Build { arguments: &["--package=lab"], seconds: 250, release: false };
+/// The program with the commands. Chosen as a package, its dependencies would have other features
+/// than in the demo and the tests, and be compiled once more.
+pub const LAB: Build = Build { arguments: &["--workspace", "--bin=lab"], seconds: 250, release: false };
 /// That, the three programs that users run, and the server that the demo's service is.
 pub const DEMO: Build = Build {
     arguments: &[
