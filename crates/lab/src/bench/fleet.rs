@@ -4,6 +4,8 @@
 //! is timed they start the tasks that they have heard of, and report it.
 
 use std::{
+    io::{Read, Write},
+    net::{Ipv4Addr, TcpListener, TcpStream},
     sync::atomic::Ordering,
     thread,
     time::{Duration, Instant},
@@ -23,7 +25,7 @@ use super::{local, table::Table};
 use crate::{
     client::{Client, block_on},
     hollow::Fleet,
-    times::{Times, short},
+    times::{Times, ratio, short},
     usage,
 };
 
@@ -36,12 +38,18 @@ const CHANGES: usize = 5;
 /// Between two questions to the manager while something is timed.
 const LOOK: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(180);
+/// Connections of the floor, both of whose ends are files of this process. More agents take them
+/// several times.
+const BARE_CONNECTIONS: usize = 2_500;
+/// Bytes of the floor's message; an assignment has more.
+const BARE_MESSAGE: usize = 256;
 
 /// Adds the rows.
 ///
 /// # Errors
 /// An agent cannot join, or a task does not reach it.
 pub fn measure(table: &mut Table, agents: usize) -> Result<()> {
+    let floor = bare_messages(agents)?;
     let cluster = local(1, 0)?;
     let client = Client::of(cluster.ctl().config(), &cluster.address(0))?;
     let fleet = Fleet::new(&cluster, &client, agents)?;
@@ -49,10 +57,33 @@ pub fn measure(table: &mut Table, agents: usize) -> Result<()> {
     thread::scope(|scope| {
         let living = scope.spawn(|| fleet.live(ended));
         let site = Site { cluster: &cluster, client: &client, fleet: &fleet, agents: agents as u64 };
-        let measured = site.ready(|| living.is_finished()).and_then(|()| site.measure(table));
+        let measured = site.ready(|| living.is_finished()).and_then(|()| site.measure(table, &floor));
         end.send_replace(true);
         living.join().expect("an agent's panic is an error").and(measured)
     })
+}
+
+/// What the kernel takes for one message to each agent: one thread writes, another one reads.
+fn bare_messages(agents: usize) -> Result<Times> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let connect = |_| {
+        let writer = TcpStream::connect(listener.local_addr()?)?;
+        writer.set_nodelay(true)?;
+        Ok((writer, listener.accept()?.0))
+    };
+    let ends: Vec<_> = (0..agents.min(BARE_CONNECTIONS)).map(connect).collect::<Result<_>>()?;
+    let each = || ends.iter().cycle().take(agents);
+    let round = |_| {
+        let begun = Instant::now();
+        thread::scope(|scope| {
+            let read = |mut reader: &TcpStream| reader.read_exact(&mut [0; BARE_MESSAGE]);
+            let reading = scope.spawn(move || each().map(|(_, reader)| reader).try_for_each(read));
+            each().map(|(writer, _)| writer).try_for_each(|mut it| it.write_all(&[0; BARE_MESSAGE]))?;
+            reading.join().expect("a failure is an error")
+        })?;
+        Ok(begun.elapsed())
+    };
+    Ok(Times::new((0..CHANGES).map(round).collect::<Result<_>>()?))
 }
 
 struct Site<'a> {
@@ -72,14 +103,15 @@ impl Site<'_> {
         self.timed(self.agents, || self.create("first", Mode::Global)).map(drop)
     }
 
-    fn measure(&self, table: &mut Table) -> Result<()> {
+    fn measure(&self, table: &mut Table, floor: &Times) -> Result<()> {
         let agents = self.agents;
         let reach = |number| {
             self.timed(agents - agents / 100, || self.create(&format!("global-{number}"), Mode::Global))
         };
         let reached = Times::new((0..CHANGES).map(reach).collect::<Result<_>>()?);
         let what = format!("a global service reaches 99 % of {agents} simulated agents");
-        table.row(&what, reached.said(), "-".into(), "-".into(), "<= 200 ms at 10,000");
+        let bare = format!("one message to each over bare TCP {}", floor.said());
+        table.row(&what, reached.said(), bare, ratio(&reached, floor), "<= 200 ms at 10,000");
         let memory = format!("{:.0} MB RSS", usage::memory(self.cluster.manager(0))? / 1e6);
         let what = format!("leader of {agents} agents with {} tasks each", CHANGES + 1);
         table.row(&what, memory, "-".into(), "-".into(), "< 800 MB at 10,000");

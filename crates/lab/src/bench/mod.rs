@@ -28,6 +28,7 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tests::cluster::{Cluster, Plan};
 
 use table::Table;
@@ -87,6 +88,9 @@ enum Subject {
 /// Something does not come up. A missed mark is no error.
 pub fn run(options: &Options) -> Result<ExitCode> {
     let wanted = |subject| options.only.is_empty() || options.only.contains(&subject);
+    // For thousands of connections, also in the daemons that are started here.
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
     let mut table = Table::begin();
     if wanted(Subject::Commits) {
         commits::measure(&mut table, options.rounds.div_ceil(2))?;

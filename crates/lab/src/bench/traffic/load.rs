@@ -8,7 +8,6 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tests::command::run;
 
 use super::stage::{Mesh, PAGE, Stage, Way};
@@ -132,8 +131,6 @@ fn time(text: &str) -> Option<Duration> {
 /// # Errors
 /// One is not answered.
 pub fn hold(stage: &Stage, way: Way, connections: usize) -> Result<Vec<TcpStream>> {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
     let address = stage.address(way);
     stage.clients().within(|| (0..connections).map(|_| asked(TcpStream::connect(address)?)).collect())?
 }
