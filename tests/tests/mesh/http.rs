@@ -64,16 +64,44 @@ fn the_last_answer_reaches_a_client_that_has_sent_more_than_was_read() {
     assert_eq!(client.receive().unwrap().status, 200);
 }
 
-/// Whether the kernel keeps a new connection to a port from whoever listens there.
-fn is_deferred(port: u16) -> bool {
-    let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    let ends = [port, client.local_addr().unwrap().port()].map(|port| format!(":{port:04X}"));
+/// States of TCP, as `/proc/net/tcp` has them.
+const SYN_RECV: &str = "03";
+const FIN_WAIT: [&str; 2] = ["04", "05"];
+
+/// Whether the other end of a client's connection is in this state.
+fn peer_is(client: &TcpStream, state: &str) -> bool {
+    let ends = [client.peer_addr(), client.local_addr()].map(|end| format!(":{:04X}", end.unwrap().port()));
     let tables = ["tcp", "tcp6"].map(|table| std::fs::read_to_string(format!("/proc/net/{table}")));
     tables.iter().flatten().flat_map(|table| table.lines()).any(|line| {
-        const SYN_RECV: &str = "03";
         let fields: Vec<&str> = line.split_whitespace().collect();
-        fields[1].ends_with(&ends[0]) && fields[2].ends_with(&ends[1]) && fields[3] == SYN_RECV
+        fields[1].ends_with(&ends[0]) && fields[2].ends_with(&ends[1]) && fields[3] == state
     })
+}
+
+/// Whether the kernel keeps a new connection to a port from whoever listens there.
+fn is_deferred(port: u16) -> bool {
+    peer_is(&TcpStream::connect(("127.0.0.1", port)).unwrap(), SYN_RECV)
+}
+
+#[test]
+fn a_late_line_end_after_a_body_does_not_cut_the_last_answer() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backend = Backend::start(1, target);
+    backend.release();
+    mesh.serve(&config(http(port, target), &[1]));
+    let is_whole = |_| {
+        let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        client.set_read_timeout(Some(LIMIT)).unwrap();
+        let request = "POST /held?300000 HTTP/1.0\r\nHost: a\r\nContent-Length: 1\r\n\r\nx";
+        client.write_all(request.as_bytes()).unwrap();
+        // Unless the kernel has no room for all of the answer: then the line end is read anyway.
+        let is_written = || FIN_WAIT.iter().any(|state| peer_is(&client, state));
+        drop(wait::until_true("the answer to be written", Duration::from_secs(5), is_written));
+        client.write_all(b"\r\n").unwrap();
+        client.read_to_end(&mut Vec::new()).is_ok_and(|length| length > 300_000)
+    };
+    // The proxy waits two seconds for such bytes, which a busy test may miss.
+    assert!((0..3).any(is_whole));
 }
 
 #[test]

@@ -450,6 +450,13 @@ impl<'a, S: ClientStream> Client<'a, S> {
         self.send(&out).await.is_ok() && !closes
     }
 
+    /// Has [`close`](Self::close) wait for the client's end. Some send a line end after a body
+    /// (RFC 9112, 2.2); a closed socket would answer that with a reset, and drop what it has not
+    /// sent yet.
+    pub fn linger(&mut self) {
+        self.is_unread |= self.stream.socket().is_some();
+    }
+
     /// Ends the connection: with a reset if it [is cut](Self::is_cut), else in order. TLS says so,
     /// a socket does when it is closed. Who is gone already does not mind.
     pub async fn close(mut self) {

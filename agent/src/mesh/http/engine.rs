@@ -62,6 +62,9 @@ pub async fn serve<S: ClientStream>(
                 }
                 let goes_on = Box::pin(answer(arrival, &mut client, &asked, is_refused)).await;
                 arrival.place.establish();
+                if !goes_on && asked.has_body {
+                    client.linger();
+                }
                 goes_on
             }
             Next::Refused(refusal) => client.refuse(refusal, None).await,
