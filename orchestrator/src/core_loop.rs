@@ -11,7 +11,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use manager_core::{Action, Event, Manager, Notice};
+use manager_core::{Action, Event, Manager, Notice, SnapshotBlob, encode_state};
 use model::{
     audit::About,
     binding::ExchangeRequest,
@@ -498,9 +498,14 @@ impl CoreLoop {
                 Action::Persist(persist) => self.storage.persist(persist),
                 Action::TryDisk => self.storage.try_disk(),
                 Action::Compact { index } => self.storage.compact(index),
-                Action::EncodeSnapshot { index, state, .. } => self.in_background(move || {
-                    Event::SnapshotEncoded { index, bytes: manager_core::encode_state(&state) }
-                }),
+                Action::EncodeSnapshot { index, term, conf, state } => {
+                    let prepare = self.storage.snapshot_preparer();
+                    self.in_background(move || {
+                        let blob = SnapshotBlob { index, term, conf, bytes: encode_state(&state) };
+                        prepare(&blob);
+                        Event::SnapshotEncoded { index, bytes: blob.bytes }
+                    });
+                }
                 Action::SendPeer { to, bytes } => self.send_peer(to, bytes),
                 Action::Peers(peers) => self.set_peers(peers),
                 Action::Reply { handle, result, more } => self.reply(handle, result, more),

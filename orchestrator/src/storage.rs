@@ -14,7 +14,10 @@ use std::{
 use anyhow::{Context, Result};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use manager_core::{LogRecord, Persist, Recovered, SnapshotBlob, SpaceState};
-use wal::{Batch, FileDisk, OpenError, Options, Record, SnapshotMeta, Space, Tended, Wal, WalError};
+use wal::{
+    Batch, FileDisk, OpenError, Options, PreparedSnapshot, Record, SnapshotMeta, SnapshotWriter, Space,
+    Tended, Wal, WalError,
+};
 
 /// After so long without work the writer says that the last batch is durable and prepares the next segment.
 const IDLE: Duration = Duration::from_millis(20);
@@ -38,6 +41,9 @@ enum Job {
     Persist(Persist),
     Compact(u64),
     TryDisk,
+    /// Answered by the file for a snapshot of so many bytes, if it may be prepared.
+    BeginSnapshot(SnapshotMeta, u64, Sender<SnapshotWriter>),
+    Prepared(PreparedSnapshot),
 }
 
 /// The handle of the thread. Dropping it finishes what is queued and joins.
@@ -57,24 +63,24 @@ pub fn open(path: &Path, fresh: bool, log_id: u64) -> Result<(Wal, Recovered)> {
     if let Some(tail) = &found.truncated_tail {
         tracing::info!(file = %tail.file, offset = tail.offset, "cut off an unfinished write; nothing acknowledged was in it");
     }
-    let snapshot = match wal.read_snapshot()? {
-        None => None,
-        Some(mut reader) => {
-            let mut contents = BytesMut::new();
-            while let Some(chunk) = reader.next_chunk()? {
-                contents.put(chunk);
-            }
-            let meta = reader.meta();
-            let (conf, bytes) = split_snapshot(contents.freeze()).context("the snapshot is malformed")?;
-            Some(SnapshotBlob { index: meta.index, term: meta.term, conf, bytes })
-        }
-    };
+    let snapshot = read_snapshot(&wal)?;
     let entries = found
         .entries
         .into_iter()
         .map(|r| LogRecord { index: r.index, term: r.term, kind: r.kind, payload: r.payload })
         .collect();
     Ok((wal, Recovered { hard_state: found.hard_state, snapshot, entries }))
+}
+
+fn read_snapshot(wal: &Wal) -> Result<Option<SnapshotBlob>> {
+    let Some(mut reader) = wal.read_snapshot()? else { return Ok(None) };
+    let mut contents = BytesMut::new();
+    while let Some(chunk) = reader.next_chunk()? {
+        contents.put(chunk);
+    }
+    let SnapshotMeta { index, term } = reader.meta();
+    let (conf, bytes) = split_snapshot(contents.freeze()).context("the snapshot is malformed")?;
+    Ok(Some(SnapshotBlob { index, term, conf, bytes }))
 }
 
 /// Whether a log was refused because what this member has acknowledged may be missing in it, and not because it cannot be
@@ -151,6 +157,21 @@ impl Storage {
     /// Queues a small write that changes nothing.
     pub fn try_disk(&self) {
         self.send(Job::TryDisk);
+    }
+
+    /// What writes a snapshot's contents on its caller's thread, so that the step which stores it
+    /// holds no commit up. Where that cannot be done the step writes them, or meets the error.
+    pub fn snapshot_preparer(&self) -> impl FnOnce(&SnapshotBlob) + Send + use<> {
+        let jobs = self.jobs.clone().expect("present until dropped");
+        move |blob| {
+            let (meta, (reply, begun)) = (SnapshotMeta { index: blob.index, term: blob.term }, channel());
+            let _ = jobs.send(Job::BeginSnapshot(meta, blob.bytes.len() as u64, reply));
+            if let Ok(file) = begun.recv()
+                && let Ok(prepared) = file.prepare(&[&snapshot_head(blob), &blob.bytes])
+            {
+                let _ = jobs.send(Job::Prepared(prepared));
+            }
+        }
     }
 
     fn send(&self, job: Job) {
@@ -236,6 +257,12 @@ impl<R: FnMut(Written)> Writer<R> {
                     self.wal.try_disk()?;
                     (self.report)(Written::Tried);
                 }
+                Job::BeginSnapshot(meta, bytes, reply) => {
+                    if let Some(file) = self.wal.begin_beside_batches(meta, bytes)? {
+                        let _ = reply.send(file);
+                    }
+                }
+                Job::Prepared(prepared) => self.wal.keep_prepared(prepared),
                 Job::Persist(persist) if persist.snapshot.is_some() => self.install(persist)?,
                 Job::Persist(persist) => next = self.append(persist, queue)?,
             }
@@ -349,6 +376,39 @@ fn split_snapshot(mut contents: Bytes) -> Option<(Bytes, Bytes)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_logs_thread_does_not_write_the_contents_of_an_own_snapshot() {
+        let disk = wal::MemDisk::new();
+        let options = Options { create: true, ..Options::new(1) };
+        let (mut wal, _) = Wal::open(Arc::new(disk.clone()), options).unwrap();
+        let entry = Record { index: 1, term: 1, kind: 0, payload: Bytes::new() };
+        wal.append(&Batch { records: vec![entry], must_sync: true, ..Batch::default() }).unwrap();
+        while wal.tend().unwrap() == Tended::More {}
+        let (report, reports) = channel();
+        let storage = Storage::start(wal, move |written| drop(report.send(written))).unwrap();
+        let bytes = Bytes::from(vec![7; 100 * wal::MAX_CHUNK]);
+        let blob = SnapshotBlob { index: 1, term: 1, conf: Bytes::from_static(b"conf"), bytes };
+
+        storage.snapshot_preparer()(&blob);
+        let before = disk.changes();
+        storage.persist(Persist {
+            sequence: 1,
+            hard_state: None,
+            truncate_from: None,
+            entries: Vec::new(),
+            snapshot: Some(blob.clone()),
+            reset_log: false,
+            must_sync: true,
+        });
+        assert!(matches!(reports.recv(), Ok(Written::Persisted(1))));
+        assert!(disk.changes() - before < 20, "{} writes and syncs", disk.changes() - before);
+
+        drop(storage);
+        disk.crash_to_synced();
+        let (wal, _) = Wal::open(Arc::new(disk), Options::new(1)).unwrap();
+        assert!(read_snapshot(&wal).unwrap() == Some(blob));
+    }
 
     #[test]
     fn a_snapshot_reads_back_and_a_cut_one_is_refused() {

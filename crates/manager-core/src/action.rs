@@ -77,12 +77,15 @@ pub enum Action {
         index: u64,
     },
     /// Encode `state` with [`encode_state`](crate::encode_state) off this thread, then report
-    /// [`Event::SnapshotEncoded`](crate::Event::SnapshotEncoded). Not to be written yet: a `Persist` follows.
+    /// [`Event::SnapshotEncoded`](crate::Event::SnapshotEncoded). Its file may be prepared there
+    /// too. It is not to be stored yet: a `Persist` follows, unless the leader's comes first.
     EncodeSnapshot {
         /// The state's index.
         index: u64,
         /// That entry's term.
         term: u64,
+        /// As in [`SnapshotBlob`].
+        conf: Bytes,
         /// A constant-time clone.
         state: Box<Store>,
     },

@@ -66,8 +66,9 @@ impl Manager {
             return;
         };
         let meta = SnapshotMeta { index, term, membership: self.node.membership().clone() };
+        let conf = records::blob(&meta, Bytes::new()).conf;
         self.snapshots = Snapshots { encoding: Some(meta), size, ..Snapshots::default() };
-        self.act(Action::EncodeSnapshot { index, term, state: Box::new(self.store.clone()) });
+        self.act(Action::EncodeSnapshot { index, term, conf, state: Box::new(self.store.clone()) });
     }
 
     pub(crate) fn on_snapshot_encoded(&mut self, index: u64, bytes: Bytes) {

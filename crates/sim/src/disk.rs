@@ -98,6 +98,17 @@ impl Writer {
         self.compact = Some(self.compact.unwrap_or(0).max(index));
     }
 
+    /// Writes a snapshot's contents before the step that stores it, as the daemon does beside its
+    /// writer. A failure that matters is met by the next step.
+    pub(crate) fn prepare(&mut self, blob: &SnapshotBlob) {
+        let (meta, bytes) = (SnapshotMeta { index: blob.index, term: blob.term }, encode_snapshot(blob));
+        if let Ok(Some(file)) = self.wal.begin_beside_batches(meta, bytes.len() as u64)
+            && let Ok(prepared) = file.prepare(&[&bytes])
+        {
+            self.wal.keep_prepared(prepared);
+        }
+    }
+
     /// What was begun reaches the disk, and the disk is made ready for more; returns the last sequence of it.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! What a manager's process takes in, and what the world does for it.
 
-use manager_core::{Action, Event as Input, SpaceState};
+use manager_core::{Action, Event as Input, SnapshotBlob, SpaceState};
 use model::{
     audit::Origin,
     id::MemberId,
@@ -140,8 +140,10 @@ impl World {
                 let process = self.managers[manager].process.as_mut().expect("it just acted");
                 process.writer.compact(index);
             }
-            Action::EncodeSnapshot { index, state, .. } => {
+            Action::EncodeSnapshot { index, term, conf, state } => {
                 let bytes = manager_core::encode_state(&state);
+                let process = self.managers[manager].process.as_mut().expect("it just acted");
+                process.writer.prepare(&SnapshotBlob { index, term, conf, bytes: bytes.clone() });
                 let after = self.rng.millis(1, 80);
                 self.later_manager(
                     manager,
@@ -351,6 +353,8 @@ impl World {
             let changes = self.rng.range(0, 4);
             process.writer.break_off(&host.disk, changes);
         }
+        // A process that crashes removes no file that it was preparing.
+        host.disk.stop_after(0);
         drop(process.writer);
         if power {
             host.disk.crash(self.rng.any());

@@ -47,6 +47,6 @@ pub use file_disk::FileDisk;
 pub use mem_disk::MemDisk;
 pub use options::Options;
 pub use segment::FORMAT_VERSION;
-pub use snapshot::{FinishedSnapshot, MAX_CHUNK, SnapshotReader, SnapshotWriter};
+pub use snapshot::{FinishedSnapshot, MAX_CHUNK, PreparedSnapshot, SnapshotReader, SnapshotWriter};
 pub use space::{RESERVE_FILE, Space, Tended};
 pub use wal::Wal;

@@ -71,6 +71,7 @@ impl Wal {
             sealed: true,
             deferred: false,
             snapshot_attempts: 0,
+            prepared: None,
             stream: Vec::new(),
             blocks: Vec::new(),
             _lock: lock,

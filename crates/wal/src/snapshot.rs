@@ -28,6 +28,9 @@ pub const MAX_CHUNK: usize = 256 << 10;
 /// Magic number of a snapshot file.
 pub(crate) const SNAPSHOT_MAGIC: [u8; 8] = *b"ORCHSNP\n";
 
+/// Bytes between two syncs of a snapshot that is prepared. A batch's sync waits behind them.
+const SYNC_EVERY: usize = 4 * MAX_CHUNK;
+
 const HEADER: usize = PREFIX + 28;
 const CHUNK_HEADER: usize = 8;
 const TRAILER: usize = CHUNK_HEADER + 24;
@@ -82,11 +85,14 @@ pub struct SnapshotWriter {
     poison: Poison,
     file: Arc<dyn DiskFile>,
     part: String,
-    meta: SnapshotMeta,
+    pub(crate) meta: SnapshotMeta,
     offset: u64,
     tally: Tally,
     finished: bool,
 }
+
+/// A snapshot whose contents are on the disk, without a name: hand it to `Wal::keep_prepared`.
+pub struct PreparedSnapshot(pub(crate) SnapshotWriter);
 
 /// A snapshot that is whole and durable under its name, and not yet part of the log: hand it to
 /// `Wal::install_snapshot`.
@@ -148,6 +154,18 @@ impl SnapshotWriter {
         Ok(())
     }
 
+    /// Writes and syncs all contents, which `Wal::store_snapshot` will be given again.
+    ///
+    /// # Errors
+    /// As for `write`.
+    pub fn prepare(mut self, parts: &[&[u8]]) -> Result<PreparedSnapshot, WalError> {
+        for piece in parts.iter().flat_map(|part| part.chunks(SYNC_EVERY)) {
+            self.write(piece)?;
+            self.sync()?;
+        }
+        Ok(PreparedSnapshot(self))
+    }
+
     /// Makes the snapshot durable under its name: sync, rename, directory sync.
     ///
     /// # Errors
@@ -160,7 +178,7 @@ impl SnapshotWriter {
         trailer.extend_from_slice(&tally);
         self.put(&trailer)?;
         let name = file_name(self.meta);
-        self.file.sync().map_err(|source| refuse(&self.poison, "sync", &self.part, source))?;
+        self.sync()?;
         self.disk
             .rename(&self.part, &name)
             .map_err(|source| refuse(&self.poison, "rename", &self.part, source))?;
@@ -170,6 +188,10 @@ impl SnapshotWriter {
             .map_err(|source| refuse(&self.poison, "sync the directory of", &name, source))?;
         let mark = SnapshotMark { meta: self.meta, bytes: self.tally.bytes, digest: self.tally.digest };
         Ok(FinishedSnapshot { mark })
+    }
+
+    fn sync(&self) -> Result<(), WalError> {
+        self.file.sync().map_err(|source| refuse(&self.poison, "sync", &self.part, source))
     }
 
     fn put(&mut self, bytes: &[u8]) -> Result<(), WalError> {

@@ -104,6 +104,12 @@ impl Room {
         if self.starved || free < self.low_water_bytes { Space::Low } else { Space::Ok }
     }
 
+    /// Whether a file of this size leaves enough room, also for the next segment.
+    pub(crate) fn can_spare(&self, bytes: u64) -> bool {
+        let needed = bytes + self.segment_bytes + self.low_water_bytes;
+        self.space() == Space::Ok && self.disk.free_bytes().is_ok_and(|free| free >= needed)
+    }
+
     /// Returns the next segment, preparing what is missing of it. `None`: the disk is full.
     pub(crate) fn take_segment(&mut self, number: u64) -> io::Result<Option<Spare>> {
         if self.spare.is_none() {

@@ -15,7 +15,7 @@ use crate::poison::Poison;
 use crate::record::{BATCH_HEADER, Op, encode_batch, encoded_len};
 use crate::scan::SegmentInfo;
 use crate::segment::{DATA_BLOCK, SegmentHeader, file_name};
-use crate::snapshot::{self, FinishedSnapshot, SnapshotReader, SnapshotWriter};
+use crate::snapshot::{self, FinishedSnapshot, PreparedSnapshot, SnapshotReader, SnapshotWriter};
 use crate::space::{Room, Space, Tended};
 use crate::state::LogState;
 
@@ -79,6 +79,8 @@ pub struct Wal {
     /// A hard state was accepted without a sync and is not in the log yet.
     pub(crate) deferred: bool,
     pub(crate) snapshot_attempts: u64,
+    /// The contents of a snapshot that is about to be stored.
+    pub(crate) prepared: Option<PreparedSnapshot>,
     pub(crate) stream: Vec<u8>,
     pub(crate) blocks: Vec<u8>,
     pub(crate) _lock: Lock,
@@ -206,6 +208,31 @@ impl Wal {
         )
     }
 
+    /// Begins a snapshot of `bytes` that another thread prepares while batches go on. `None`: it
+    /// is out of date, or could take the room that batches need.
+    ///
+    /// # Errors
+    /// The log is poisoned.
+    pub fn begin_beside_batches(
+        &mut self,
+        meta: SnapshotMeta,
+        bytes: u64,
+    ) -> Result<Option<SnapshotWriter>, WalError> {
+        self.prepared = None;
+        if !self.room.can_spare(bytes) {
+            return Ok(None);
+        }
+        match self.begin_snapshot(meta.index, meta.term) {
+            Err(WalError::NoSpace | WalError::OutOfOrder(_)) => Ok(None),
+            begun => begun.map(Some),
+        }
+    }
+
+    /// Keeps it for [`Wal::store_snapshot`], which then has next to nothing to write.
+    pub fn keep_prepared(&mut self, prepared: PreparedSnapshot) {
+        self.prepared = self.is_newer(prepared.0.meta.index).is_ok().then_some(prepared);
+    }
+
     /// Records a finished snapshot, with the hard state that belongs to it, and removes the former one. Entries up to
     /// its index are no longer recovered. When the log does not hold the snapshot's last entry (it came from a leader
     /// that is ahead, or from another history), the log restarts after it; `true` says so.
@@ -252,6 +279,11 @@ impl Wal {
         is_optional: bool,
     ) -> Result<Option<bool>, WalError> {
         let write = |wal: &mut Self| {
+            // The leader's snapshot of that index has other bytes, if it is of another version.
+            let prepared = wal.prepared.take().filter(|prepared| is_optional && prepared.0.meta == meta);
+            if let Some(PreparedSnapshot(writer)) = prepared {
+                return writer.finish();
+            }
             let mut writer = wal.begin_snapshot(meta.index, meta.term)?;
             parts.iter().try_for_each(|part| writer.write(part))?;
             writer.finish()

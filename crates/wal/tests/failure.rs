@@ -224,6 +224,36 @@ fn only_a_snapshot_that_is_needed_gets_the_reserve() {
 }
 
 #[test]
+fn a_prepared_snapshot_leaves_room_for_batches_and_gives_way_to_the_leaders() {
+    let disk = MemDisk::new();
+    let (mut wal, _) = must_open(&disk);
+    wal.append(&entries(vec![record(1, 1, 100), record(2, 1, 100)])).expect("a healthy disk");
+    tend_fully(&mut wal).expect("a healthy disk");
+    let at = |index| SnapshotMeta { index, term: 1 };
+    let prepare = |wal: &mut Wal, index| {
+        let file = wal.begin_beside_batches(at(index), 3).expect("a healthy disk");
+        file.map(|file| file.prepare(&[b"own"]).expect("a healthy disk"))
+    };
+    let files = || disk.list().expect("lists").iter().filter(|name| name.contains("snap-")).count();
+
+    disk.set_capacity(Some(disk.used_bytes() + small().low_water_bytes + 100));
+    assert!(prepare(&mut wal, 1).is_none());
+    disk.set_capacity(None);
+
+    let prepared = prepare(&mut wal, 1).expect("there is room");
+    wal.keep_prepared(prepared);
+    wal.store_snapshot(at(1), &[b"leader's"], None, false).expect("a healthy disk");
+    let stored = wal.read_snapshot().expect("reads").expect("stored").next_chunk().expect("reads");
+    assert_eq!((stored.as_deref(), files()), (Some(&b"leader's"[..]), 1));
+    assert!(prepare(&mut wal, 1).is_none());
+
+    let late = prepare(&mut wal, 2).expect("there is room");
+    wal.store_snapshot(at(9), &[b"leader's"], None, false).expect("a healthy disk");
+    wal.keep_prepared(late);
+    assert_eq!(files(), 1);
+}
+
+#[test]
 fn a_disk_too_full_for_a_new_log_says_so() {
     let disk = MemDisk::new();
     disk.set_capacity(Some(20 << 10));

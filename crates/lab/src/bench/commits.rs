@@ -1,9 +1,17 @@
 //! Commits against the disk's own sync, and against etcd's.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
-use model::{cluster::ClusterSettings, request::Request};
+use model::{
+    cluster::ClusterSettings,
+    item::{ItemKind, ItemSpec, MAX_VALUE},
+    request::Request,
+    sealed::Clear,
+};
 use tests::cluster::Cluster;
 
 use super::{
@@ -21,6 +29,10 @@ use crate::{
 const SINGLE: usize = 400;
 /// How long many clients write in one round.
 const SPAN: Duration = Duration::from_secs(2);
+/// Of the largest size: nearly all that a cluster may have.
+const CONFIGS: usize = 123;
+/// Of entries, after which a manager takes a snapshot.
+const SNAPSHOT_BYTES: usize = 32 << 20;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Adds the rows.
@@ -40,6 +52,38 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
             beside_etcd(table, &cluster, rounds)?;
         }
     }
+    beside_snapshots(table, rounds)
+}
+
+/// The slowest commit between two snapshots of a large state: in each round the log grows by what
+/// has the managers take one.
+fn beside_snapshots(table: &mut Table, rounds: usize) -> Result<()> {
+    let cluster = local(3, 0)?;
+    let client = Client::of(cluster.ctl().config(), &cluster.address(cluster.leader()?))?;
+    let timed = |request| {
+        let begun = Instant::now();
+        block_on(client.call(&request, PATIENCE)).map(|_| begun.elapsed())
+    };
+    let kind = ItemKind::Config;
+    let create = |name: String| {
+        let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
+        timed(Request::CreateItem { spec, value: Clear::new(vec![b'x'; MAX_VALUE]) })
+    };
+    (0..CONFIGS).try_for_each(|number| create(format!("c{number}")).map(drop))?;
+    let (mut slowest, mut all) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        let mut times = Vec::new();
+        for _ in 0..=SNAPSHOT_BYTES / MAX_VALUE {
+            times.push(timed(Request::RemoveItem { kind, name: "c0".into() })?);
+            times.push(create("c0".into())?);
+            all.extend(times.last());
+        }
+        slowest.extend(times.into_iter().max());
+    }
+    let (slowest, all) = (Times::new(slowest), Times::new(all));
+    let what = format!("slowest commit while 3 managers snapshot {} MiB", (CONFIGS * MAX_VALUE) >> 20);
+    let floor = format!("all commits of {} KiB {}", MAX_VALUE >> 10, all.said());
+    table.row(&what, slowest.said(), floor, ratio(&slowest, &all), "-");
     Ok(())
 }
 
