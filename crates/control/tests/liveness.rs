@@ -34,9 +34,9 @@ fn a_silent_server_expires_after_its_patience_and_a_workstation_much_later() {
     let mut liveness = Liveness::default();
     liveness.beat(&world.store, server, at(0));
     liveness.beat(&world.store, workstation, at(0));
-    assert_eq!(liveness.next_deadline(), Some(at(1_100)));
-    assert!(liveness.expired(&world.store, at(1_099)).is_empty());
-    assert_eq!(names(liveness.expired(&world.store, at(1_100))), [server]);
+    assert_eq!(liveness.next_deadline(), Some(at(1_000)));
+    assert!(liveness.expired(&world.store, at(999)).is_empty());
+    assert_eq!(names(liveness.expired(&world.store, at(1_000))), [server]);
     assert_eq!(names(liveness.expired(&world.store, at(30_000))), [server, workstation]);
 }
 
@@ -47,8 +47,8 @@ fn a_beat_renews_and_a_closed_connection_alone_condemns_nobody() {
     liveness.beat(&world.store, server, at(0));
     liveness.beat(&world.store, server, at(1_000));
     liveness.closed(server);
-    assert!(liveness.expired(&world.store, at(2_099)).is_empty());
-    let expired = liveness.expired(&world.store, at(2_100));
+    assert!(liveness.expired(&world.store, at(1_999)).is_empty());
+    let expired = liveness.expired(&world.store, at(2_000));
     assert_eq!(expired.len(), 1);
     assert!(expired[0].1.contains("connection closed"), "{expired:?}");
 }
@@ -58,7 +58,7 @@ fn a_new_leader_grants_everybody_a_fresh_lease_with_time_to_find_it() {
     let (mut world, server, workstation) = cluster();
     world.down(workstation);
     let mut liveness = Liveness::new_leader(&world.store, at(100_000));
-    assert!(liveness.expired(&world.store, at(104_099)).is_empty());
+    assert!(liveness.expired(&world.store, at(103_999)).is_empty());
     assert_eq!(
         names(liveness.expired(&world.store, at(200_000))),
         [server],
@@ -119,14 +119,14 @@ fn most_servers_that_stay_silent_are_down_after_15_s_and_later_ones_as_soon_as_e
             down.push(millis);
         }
     }
-    assert_eq!(down, [15_000, 15_000, 15_000, 51_500]);
+    assert_eq!(down, [15_000, 15_000, 15_000, 51_000]);
 }
 
 #[test]
 fn a_minority_of_silent_servers_is_not_waited_for_longer() {
     let (world, servers, mut liveness) = five_servers();
-    servers[2..].iter().for_each(|server| liveness.beat(&world.store, *server, at(1_000)));
-    assert_eq!(liveness.expired(&world.store, at(1_100)).len(), 2);
+    servers[2..].iter().for_each(|server| liveness.beat(&world.store, *server, at(900)));
+    assert_eq!(liveness.expired(&world.store, at(1_000)).len(), 2);
 }
 
 #[test]

@@ -37,7 +37,7 @@ display_as_stored!(Availability);
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeClass {
-    /// Always on: down after 1.1 s of silence, its tasks are replaced elsewhere.
+    /// Always on: down after 1 s of silence, its tasks are replaced elsewhere.
     #[default]
     Server,
     /// Down is normal: a longer patience, nothing pages.
@@ -284,7 +284,7 @@ pub struct Patience {
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { server: Duration::from_millis(1_100), workstation: Duration::from_secs(30) }
+        Self { server: Duration::from_secs(1), workstation: Duration::from_secs(30) }
     }
 }
 

@@ -185,11 +185,11 @@ fn disk(stage: &Stage) -> Result<Vec<Figure>> {
     Ok(named)
 }
 
-/// Servers count as down after 1.1 s.
+/// Servers count as down after 1 s.
 fn node(stage: &Stage) -> Result<Vec<Figure>> {
     let node = stage.cluster.node(NODES - 1);
     host_of(node.agent()).cut()?;
-    let named = stage.named(&[node.name(), "down: "], Instant::now() + Duration::from_millis(1100))?;
+    let named = stage.named(&[node.name(), "down: "], Instant::now() + Duration::from_secs(1))?;
     host_of(node.agent()).restore()?;
     Ok(named)
 }

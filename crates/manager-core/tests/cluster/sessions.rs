@@ -544,7 +544,7 @@ fn among_many_agents_a_workstation_beats_rarely_until_it_becomes_a_server() {
     assert_eq!(world.manager(ONE).status().agents, sessions - 1, "it has to come anew");
     world.run_for(Duration::from_secs(3));
     assert_eq!(world.store(ONE).node(node).map(|node| node.state), Some(NodeState::Ready));
-    assert_eq!(greet(&mut world, 10_001), Some(Duration::from_millis(220)));
+    assert_eq!(greet(&mut world, 10_001), Some(Duration::from_millis(200)));
 }
 
 #[test]

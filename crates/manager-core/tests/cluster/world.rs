@@ -30,7 +30,7 @@ pub const TWO: MemberId = MemberId(2);
 pub const THREE: MemberId = MemberId(3);
 const OLDER: &str = "0.0.1";
 const RECONNECT: Duration = Duration::from_millis(50);
-const BEAT: Duration = Duration::from_millis(220);
+const BEAT: Duration = Duration::from_millis(200);
 
 pub struct Host {
     pub manager: Option<Manager>,
