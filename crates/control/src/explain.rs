@@ -157,15 +157,16 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     let serves =
         store.replicas_of_service(service.id).any(|task| task.is_active() && is_healthy(store, task));
     let stuck = store.tasks_of_service(service.id).filter_map(|task| {
-        let what = format!("{kind} {name} slot {}", slot_name(store, task.slot));
-        let lost = node_of(store, task).filter(|node| node.state == NodeState::Down);
-        let hung =
-            node_of(store, task).filter(|node| !node.facts.engine_ok).and_then(|node| node.unfit_since);
-        let failing = failing_since(task, store.time()).or(hung);
-        let since = lost.map_or(failing.unwrap_or(task.since), |node| node.since);
+        let since = || match node_of(store, task) {
+            Some(node) if node.state == NodeState::Down => node.since,
+            node => {
+                let hung = node.filter(|node| !node.facts.engine_ok).and_then(|node| node.unfit_since);
+                failing_since(task, store.time()).or(hung).unwrap_or(task.since)
+            }
+        };
         let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
-        let (why, since) = why.map(|why| (why, since)).or_else(|| ends_often(store, task))?;
-        Some(Waiting::new(what, why, since))
+        let (why, since) = why.map(|why| (why, since())).or_else(|| ends_often(store, task))?;
+        Some(Waiting::new(format!("{kind} {name} slot {}", slot_name(store, task.slot)), why, since))
     });
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));

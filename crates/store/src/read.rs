@@ -107,6 +107,14 @@ impl Store {
         self.slot_range((service, first, TaskId(0)), (service, last, TaskId(u64::MAX)))
     }
 
+    /// A service's slots that have tasks, in order. Cheaper than the tasks: it reads none of them.
+    pub fn used_slots(&self, service: ServiceId) -> impl Iterator<Item = Slot> {
+        let (first, last) = (Slot::Replica(0), Slot::Node(NodeId(u64::MAX)));
+        let keys = self.index.slots.range((service, first, TaskId(0))..=(service, last, TaskId(u64::MAX)));
+        let mut before = None;
+        keys.map(|(_, slot, _)| *slot).filter(move |slot| before.replace(*slot) != Some(*slot))
+    }
+
     /// As [`tasks_of_service`](Self::tasks_of_service), but for the pre-deploy hook: it is no replica.
     pub fn replicas_of_service(&self, service: ServiceId) -> impl Iterator<Item = &Task> {
         self.tasks_of_service(service).filter(|task| task.slot != Slot::HOOK)

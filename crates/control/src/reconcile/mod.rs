@@ -137,9 +137,8 @@ pub(crate) fn has_made_room(store: &Store, service: &Service, task: &Task) -> bo
 fn slots(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
     let mut slots: Vec<Slot> = Vec::new();
     if resume == 0 {
-        let mut present: Vec<Slot> = pass.store.tasks_of_service(service.id).map(|task| task.slot).collect();
-        present.dedup();
-        slots.extend(present.into_iter().filter(|slot| *slot == Slot::HOOK || !wants(pass, service, *slot)));
+        let used = pass.store.used_slots(service.id);
+        slots.extend(used.filter(|slot| *slot == Slot::HOOK || !wants(pass, service, *slot)));
     }
     slots.extend(wanted(pass, service, resume));
     slots

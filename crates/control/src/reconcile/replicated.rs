@@ -60,7 +60,8 @@ pub(crate) fn choose(store: &Store, service: &Service, silent: &BTreeSet<NodeId>
 
 /// Whether a service has replicas in slots that are not its own any more.
 pub(crate) fn has_surplus(store: &Store, service: &Service) -> bool {
-    store.tasks_of_service(service.id).any(|task| task.is_active() && is_surplus(service, task.slot))
+    let surplus = store.used_slots(service.id).filter(|slot| is_surplus(service, *slot));
+    surplus.flat_map(|slot| store.tasks_of_slot(service.id, slot)).any(Task::is_active)
 }
 
 /// The slots of a service with volumes that is being scaled down, if one is to go before a higher
