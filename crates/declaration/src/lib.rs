@@ -21,6 +21,10 @@ use serde_json::{Map, Value, json};
 use model::declared::Unit;
 pub use problems::Problems;
 
+/// Why the bearer of a deploy token is given no declaration.
+pub const PARTIAL: &str = "a deploy token sees only a part of its service, and applying that would \
+    remove the rest: look with orchctl service inspect, or export it as an operator";
+
 const DURATIONS: &[&str] = &[
     "template.container.stop_grace",
     "template.container.drain",

@@ -122,8 +122,7 @@ impl FromRequestParts<Arc<Control>> for Viewer {
 
     async fn from_request_parts(parts: &mut Parts, control: &Arc<Control>) -> Result<Self, Response> {
         let caller = Caller::from_request_parts(parts, control).await;
-        let is_known =
-            |caller: &Caller| caller.who.token.is_some() || caller.identity() != Identity::Anonymous;
+        let is_known = |caller: &Caller| caller.is_bearer() || caller.identity() != Identity::Anonymous;
         if control.context.open_overview && !caller.as_ref().is_ok_and(is_known) {
             return Ok(Self(Caller::manager(control.clone())));
         }
@@ -202,6 +201,11 @@ impl Caller {
     /// What was proven of who asks, before anything is decided about it.
     pub fn identity(&self) -> Identity {
         self.who.peer.identity()
+    }
+
+    /// Whether a deploy token asks, which sees only a part of its service.
+    pub fn is_bearer(&self) -> bool {
+        self.who.token.is_some()
     }
 
     /// The answer that reflects every change acknowledged before.

@@ -75,6 +75,9 @@ async fn shown(caller: &Caller, name: &str, fresh: bool) -> Answered {
 /// `GET /v1/services/{name}`
 pub async fn read(caller: Caller, Path(name): Path<String>, Params(view): Params<View>) -> Answered {
     if view.spec {
+        if caller.is_bearer() {
+            return Err(ApiError::new(ErrorCode::Denied, declaration::PARTIAL).into());
+        }
         let view = find(&caller, &name, false).await?.ok_or_else(|| missing("services", &name))?;
         return tagged(Some(declared_at(&view.service).0), declaration(&view.service.spec));
     }

@@ -90,6 +90,9 @@ fn pipeline_with_a_token_brings_an_image_by_any_manager_and_sees_its_own_service
     assert!(inspected.code == 0 && !inspected.out.contains("hunter2"), "{inspected:?}");
     let page = door.say(&token, &["service", "inspect", "ispyb"]);
     assert!(page.code == 0 && !page.out.contains("side by side"), "{page:?}");
+    // Whoever applied such a file would take the environment and the labels away.
+    refused(&door.say(&token, &["service", "inspect", "ispyb", "--spec"]), "only a part");
+    refused(&door.say(&token, &["get", "service", "ispyb", "-o", "yaml"]), "only a part");
     let events = door.say(&token, &["events", "--after", "0.0", "--json"]);
     assert_eq!(events.code, 0, "{events:?}");
     assert!(events.out.contains("ispyb") && !events.out.contains("shop"), "{}", events.out);

@@ -80,6 +80,9 @@ pub async fn rows(client: &Client) -> Result<Vec<ServiceRow>, Failure> {
 /// One of them cannot be read.
 pub async fn inspect_all(session: &Session, services: &[String], spec: bool) -> Result<Code, Failure> {
     let client = session.client()?;
+    if spec && client.is_bearer() {
+        return Err(Failure::new(Code::DENIED, declaration::PARTIAL));
+    }
     let mut views = Vec::new();
     for service in services {
         views.push(wait::view(&client, service.clone()).await?.0);
