@@ -16,7 +16,7 @@ use tonic::client::GrpcService as _;
 use super::{
     ATTEMPT_LIMIT, Attempts, Client, DEFAULT_DEADLINE, FIRST_PAUSE, MESSAGE_LIMIT, Manager, random, silent,
 };
-use crate::exit::Failure;
+use crate::{exit::Failure, output};
 
 /// One manager has so long for the answer to a change: it waits for others to agree.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
@@ -41,7 +41,11 @@ impl Client {
         path: &str,
         body: Option<&Value>,
     ) -> Result<(StatusCode, Value), Failure> {
+        let is_stale = self.stale && method == Method::GET;
         let (status, bytes) = self.exchange(method, path, body).await?;
+        if is_stale && !self.stale_said.replace(true) {
+            output::note("(what one manager has: newer changes may be missing)");
+        }
         let answer = if bytes.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&bytes) };
         let answer = answer.map_err(|error| Failure::error(format!("{path}: {error}")))?;
         Ok((status, answer))
@@ -73,6 +77,9 @@ impl Client {
                 let mut request = http::Request::builder().method(method.clone()).uri(path);
                 request =
                     request.header(header::CONTENT_TYPE, "application/json").header("idempotency-key", &key);
+                if is_read && self.stale {
+                    request = request.header(header::CACHE_CONTROL, "max-stale");
+                }
                 if let Some(token) = self.token.as_ref().and_then(|token| token.to_str().ok()) {
                     request = request.header(header::AUTHORIZATION, token);
                 }

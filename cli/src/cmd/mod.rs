@@ -238,6 +238,18 @@ async fn exchange(global: &Global) -> Result<Option<Context>, Failure> {
 /// # Errors
 /// Why it did not do what it was asked.
 pub async fn run(cli: Cli) -> Result<Code, Failure> {
+    let is_stale = cli.global.stale;
+    in_time(cli).await.map_err(|mut failure| {
+        // Managers and clients that find no leader advise the flag.
+        if is_stale && failure.message.contains("with --stale") {
+            failure.message.push_str("\nthis command needs a leader, also with --stale");
+        }
+        failure
+    })
+}
+
+/// Ends the command when `--timeout` is over.
+async fn in_time(cli: Cli) -> Result<Code, Failure> {
     let Some(limit) = cli.global.timeout else { return carry_out(cli).await };
     let over = || Failure::new(Code::DEADLINE, "the time that --timeout gives is over");
     let (json, began) = (cli.global.json, Instant::now());

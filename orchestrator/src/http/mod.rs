@@ -8,8 +8,8 @@ pub mod session;
 use std::{sync::Arc, time::Duration};
 
 use ::http::{
-    HeaderMap, HeaderValue, StatusCode,
-    header::{self, AUTHORIZATION, IF_MATCH},
+    HeaderMap, HeaderValue, Method, StatusCode,
+    header::{self, AUTHORIZATION, CACHE_CONTROL, IF_MATCH},
     request::Parts,
 };
 use axum::{
@@ -54,6 +54,8 @@ const MAX_EXCESS: usize = 8;
 pub struct Caller {
     control: Arc<Control>,
     who: Asker,
+    /// It reads with `Cache-Control: max-stale`: what this manager has will do.
+    takes_stale: bool,
 }
 
 impl FromRequestParts<Arc<Control>> for Caller {
@@ -71,7 +73,9 @@ impl FromRequestParts<Arc<Control>> for Caller {
         let token = control.token(&peer, shown).await;
         let token = token.map_err(refused)?;
         let request_id = request_id(&parts.headers, parts.uri.path());
-        Ok(Self { control: control.clone(), who: Asker { peer, token, request_id } })
+        let takes_stale = parts.method == Method::GET
+            && parts.headers.get(CACHE_CONTROL).is_some_and(|value| value == "max-stale");
+        Ok(Self { control: control.clone(), who: Asker { peer, token, request_id }, takes_stale })
     }
 }
 
@@ -109,7 +113,7 @@ impl FromRequestParts<Arc<Control>> for Arrival {
     async fn from_request_parts(parts: &mut Parts, control: &Arc<Control>) -> Result<Self, Response> {
         let peer = peer_of(parts).map_err(IntoResponse::into_response)?;
         let who = Asker { peer, token: None, request_id: None };
-        Ok(Self(Caller { control: control.clone(), who }))
+        Ok(Self(Caller { control: control.clone(), who, takes_stale: false }))
     }
 }
 
@@ -134,7 +138,7 @@ impl Caller {
     /// This manager itself, which may look at everything.
     pub fn manager(control: Arc<Control>) -> Self {
         let peer = Peer::local(Identity::Manager(control.member));
-        Self { control, who: Asker { peer, token: None, request_id: None } }
+        Self { control, who: Asker { peer, token: None, request_id: None }, takes_stale: false }
     }
 
     /// Answers that go on.
@@ -160,7 +164,7 @@ impl Caller {
     /// They prove nothing.
     pub async fn with_certificate(&self, certificate: &[u8], key: &[u8]) -> Result<Self, ApiError> {
         let peer = self.control.logged_in(&self.who.peer, certificate, key).await?;
-        Ok(Self { who: Asker { peer, ..self.who.clone() }, control: self.control.clone() })
+        Ok(Self { who: Asker { peer, ..self.who.clone() }, ..self.clone() })
     }
 
     /// The fingerprint of the cluster's authority.
@@ -222,6 +226,9 @@ impl Caller {
     /// # Errors
     /// The cluster's refusal.
     pub async fn look(&self, question: Question) -> Result<Answer, ApiError> {
+        if self.takes_stale {
+            return Ok(self.ask_stale(question).await?.response);
+        }
         // The others do not hear from each other.
         if matches!(question, Question::ListMembers) {
             return self.ask(question).await;

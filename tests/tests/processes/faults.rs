@@ -178,6 +178,11 @@ fn without_a_quorum_only_stale_reads_are_answered_and_say_so() {
     assert_eq!(stale.code, 0, "{stale:?}");
     assert!(stale.out.contains("kept"), "{stale:?}");
     assert!(stale.all().contains("newer changes may be missing"), "marked as stale: {stale:?}");
+    let export = ctl.say(&["get", "all", "-o", "yaml", "--stale"]);
+    assert!(export.code == 0 && export.out.contains("name: kept"), "{export:?}");
+    assert!(export.err.contains("newer changes may be missing"), "marked as stale: {export:?}");
+    let write = ctl.say(&["scale", "kept=1", "--stale", "--timeout", "3s"]);
+    assert!(write.err.contains("needs a leader, also with --stale"), "{write:?}");
     let status = ctl.ok(&["status", "--stale"]).expect("a status");
     assert!(status.contains("LOST"), "{status}");
 
