@@ -179,10 +179,13 @@ fn managers(registry: &mut Registry, status: &ClusterStatus) {
         gauge(registry, "manager_behind_entries", "Entries of the log that a manager is known to lack", None);
     let last = status.members.iter().map(|row| row.matched).max().unwrap_or_default();
     for row in &status.members {
+        // A dead manager votes until it is removed, also when its replacement has the same name.
+        let all = || status.members.iter().filter(|other| other.member.name == row.member.name);
         let manager = OfManager { manager: row.member.name.clone() };
-        up.get_or_create(&manager).set(row.reachable.into());
-        leads.get_or_create(&manager).set(row.leader.into());
-        behind.get_or_create(&manager).set(number(last - row.matched));
+        up.get_or_create(&manager).set(all().all(|it| it.reachable).into());
+        leads.get_or_create(&manager).set(all().any(|it| it.leader).into());
+        let least = all().map(|it| it.matched).fold(last, u64::min);
+        behind.get_or_create(&manager).set(number(last - least));
     }
 }
 

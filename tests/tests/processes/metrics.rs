@@ -198,3 +198,29 @@ fn no_healthy_manager_is_said_to_be_down_and_the_last_one_says_that_nobody_leads
     let text = wait::until("a scrape without a leader", PATIENCE, alone).expect("it answers");
     assert!(!text.contains("orch_service_"), "{text}");
 }
+
+#[test]
+fn a_dead_manager_is_down_although_its_replacement_has_its_name() {
+    let cluster = Cluster::start(Plan::loopback(3)).expect("three managers");
+    let addresses = [0, 1, 2].map(|index| with_metrics(&cluster, index));
+    let leader = cluster.leader().expect("a leader");
+    let lost = (leader + 1) % 3;
+    let (manager, elsewhere) = (cluster.manager(lost), beside(&cluster, lost, 7421).to_string());
+    manager.kill().expect("killed");
+    fs::remove_dir_all(manager.dir()).expect("removed");
+    let (token, known) = (cluster.token("manager", 1).expect("a token"), cluster.address(leader));
+    let join = ["join", "--manager", &known, "--token", &token, "--name", manager.name()];
+    let said = manager.call(&[&join[..], &["--address", &elsewhere, "--listen", &elsewhere]].concat());
+    assert_eq!(said.expect("it ends").code, 0);
+    manager.start().expect("started");
+    let heard = || {
+        let rows = cluster.ctl().json(&["manager", "ls"]).ok()?;
+        (rows.as_array()?.iter().filter(|row| row["reachable"] == true).count() == 3).then_some(())
+    };
+    cluster.ask("the replacement to be heard", PATIENCE, heard).expect("it is");
+    let line = format!("\norch_manager_up{{manager=\"{}\"}} 0\n", manager.name());
+    let scrape = |at: &SocketAddr| http::send("GET", *at, "/metrics", &[], PATIENCE).ok();
+    let is_down = || addresses.iter().filter_map(scrape).any(|answer| answer.body.contains(&line));
+    wait::until_true("the dead one to be down", PATIENCE, is_down).expect("it is");
+    wait::steadily("the dead one is down", Duration::from_secs(2), is_down).expect("it stays so");
+}
