@@ -125,7 +125,7 @@ pub(crate) struct Asked {
     pub(crate) identity: Identity,
     pub(crate) request_id: Option<RequestId>,
     pub(crate) origin: Origin,
-    /// `None` for a read, which is not recorded.
+    /// `None` for a read or a dry run, which are not recorded.
     pub(crate) about: Option<About>,
 }
 
@@ -136,7 +136,7 @@ impl Asked {
             identity: ask.identity.clone(),
             request_id: ask.request_id,
             origin: ask.origin.clone(),
-            about: audit::about::about(&ask.request),
+            about: audit::about::about(&ask.request).filter(|_| !ask.is_preview),
         }
     }
 

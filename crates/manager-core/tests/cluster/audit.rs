@@ -90,6 +90,7 @@ fn a_refusal_is_on_record_when_it_is_answered_and_a_read_never_is() {
     let before = records(&world).len();
     world.insist(Identity::Anonymous, Request::ListServices).expect_err("refused");
     world.insist(vic(), Request::ListServices).expect("allowed");
+    world.insist(vic(), Request::Preview(Box::new(remove("web")))).expect_err("refused");
     assert_eq!(records(&world).len(), before);
 }
 
