@@ -1,11 +1,13 @@
 //! `/v1/KIND` and `/v1/KIND/NAME`, alike for every kind.
 
+use std::{cmp::Reverse, collections::BTreeSet};
+
 use ::http::{HeaderMap, StatusCode};
 use axum::{Json, body::Body, response::IntoResponse};
 use model::{
     cluster::ObjectKind,
     node::Availability,
-    request::{ErrorCode, NodeChange, NodeView, Preview, Request as Question, TaskFilter},
+    request::{ErrorCode, NodeChange, NodeView, Preview, Request as Question, Response, TaskFilter},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -49,7 +51,14 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
         }
         list => list,
     };
-    let mut items = kind.items(caller.look(question).await?)?;
+    let mut found = caller.look(question).await?;
+    if let (true, Response::Nodes(views)) = (spec, &mut found) {
+        // Of a machine that has joined anew, the name means the newer node.
+        views.sort_by_key(|view| Reverse((view.node.joined, view.node.id)));
+        let mut names = BTreeSet::new();
+        views.retain(|view| names.insert(view.node.facts.hostname.clone()));
+    }
+    let mut items = kind.items(found)?;
     if spec {
         // Nobody declared the runs of a cron: applied elsewhere they would run again.
         items.retain(|item| kind.object(item).pointer("/job/cron").is_none_or(Value::is_null));

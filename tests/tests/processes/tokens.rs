@@ -175,3 +175,16 @@ fn stranger_with_a_certificate_of_another_authority_is_denied() {
     let said = door.cluster.ctl().with_config(file).say(&["service", "ls"]);
     assert_eq!(said.code, 4, "denied: {said:?}");
 }
+
+#[test]
+fn machine_that_joined_anew_is_exported_once() {
+    let door = Door::open();
+    let token = door.cluster.token("agent", 2).expect("a token");
+    for dir in ["first", "reinstalled"] {
+        assert_eq!(door.agent(dir, &token).code, 0);
+    }
+    let ctl = door.cluster.ctl();
+    let export = ctl.ok(&["get", "nodes", "-o", "yaml"]).expect("declarations");
+    let compared = ctl.say_to(&["diff", "-f", "-"], &export);
+    assert_eq!((compared.code, door.nodes()), (0, 2), "{compared:?}");
+}
