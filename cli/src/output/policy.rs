@@ -9,7 +9,7 @@ use super::{age, rows, table::Table};
 
 /// `policy ls`
 pub fn policies(policies: &[Policy]) -> Table {
-    let mut table = Table::new(["NAME", "SERVICES", "REQUIRES", "GRANTS", "FORBIDS", "CAPS"]);
+    let mut table = Table::new(["NAME", "SERVICES", "REQUIRES", "GRANTS", "FORBIDS", "CAPS", "QUOTAS"]);
     for Policy { spec, .. } in policies {
         let count =
             |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.len().to_string() };
@@ -20,6 +20,7 @@ pub fn policies(policies: &[Policy]) -> Table {
             count(grants(&spec.grants)),
             count(forbid(&spec.forbid)),
             count(caps(&spec.caps)),
+            count(quota(&spec.quota)),
         ]);
     }
     table

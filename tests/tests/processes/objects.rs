@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tests::cluster::{Cluster, Plan};
+use tests::cluster::{Cluster, PATIENCE, Plan};
 
 /// One of each kind that can be declared without a node, in an order in which they cannot be applied.
 const DECLARATIONS: &str = r#"
@@ -106,6 +106,13 @@ fn what_get_prints_of_every_kind_can_be_applied_again_after_all_of_it_was_delete
     let made = apply(&cluster, DECLARATIONS);
     assert_eq!(made.lines().filter(|line| line.ends_with(" created")).count(), 13, "{made}");
     assert!(made.find("network/front") < made.find("service/web"), "what is needed comes first: {made}");
+    let of_team = ctl.ok(&["get", "all", "-l", "team=mx"]).expect("their tables");
+    assert!(of_team.contains("front") && !of_team.contains("gitlab"), "{of_team}");
+    let policies = ctl.ok(&["policy", "ls", "--format", "{{.Quotas}}"]).expect("a list");
+    assert_eq!(policies, "1");
+    let tasks = |label| ctl.ok(&["get", "tasks", "-l", label]).expect("a table or none");
+    cluster.ask("tasks", PATIENCE, || tasks("team=mx").contains("web").then_some(())).expect("listed");
+    assert_eq!(tasks("team=bio"), "");
     let again = apply(&cluster, DECLARATIONS);
     assert!(again.lines().all(|line| line.ends_with(" unchanged")), "{again}");
 

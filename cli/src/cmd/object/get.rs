@@ -1,5 +1,7 @@
 //! `get`
 
+use std::collections::BTreeSet;
+
 use clap::Parser as _;
 use http::Method;
 use serde_json::json;
@@ -102,14 +104,29 @@ async fn tables(
             None => lists.push((kind, filter.collect())),
         }
     }
-    for (place, (kind, filters)) in lists.into_iter().enumerate() {
-        if place > 0 {
+    let mut is_first = true;
+    for (kind, mut filters) in lists {
+        if let Some(label) = &get.selector {
+            // Some kinds have no labels, and their lists no such filter.
+            let labelled = kind.list(client, false, Some(label)).await?;
+            if labelled.is_empty() {
+                continue;
+            }
+            if kind.kind == "task" {
+                // A task's labels are those of its service.
+                let services: BTreeSet<_> =
+                    labelled.iter().filter_map(|row| row["service"].as_str()).collect();
+                filters.extend(services.iter().map(|name| format!("service={name}")));
+            } else {
+                filters.push(format!("label={label}"));
+            }
+        }
+        if !std::mem::take(&mut is_first) {
             output::print("");
         }
         let words = list_command(kind);
         let mut line: Vec<String> = ["orchctl"].into_iter().chain(words).map(str::to_owned).collect();
-        let label = get.selector.iter().map(|label| format!("label={label}"));
-        line.extend(filters.into_iter().chain(label).map(|filter| format!("--filter={filter}")));
+        line.extend(filters.into_iter().map(|filter| format!("--filter={filter}")));
         if get.output == Some(OutputArg::Wide) {
             line.push("--labels".into());
         }
@@ -120,6 +137,9 @@ async fn tables(
             continue;
         };
         Box::pin(carry_out(Cli { global: session.global.clone(), ..cli })).await?;
+    }
+    if let (true, Some(label)) = (is_first, &get.selector) {
+        output::note(format!("none has the label {label}"));
     }
     Ok(Code::DONE)
 }

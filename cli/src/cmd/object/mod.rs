@@ -100,15 +100,19 @@ impl Kind {
 
     /// The declarations of all of them that have a label.
     async fn declarations(&self, client: &Client, label: Option<&str>) -> Result<Vec<Document>, Failure> {
+        let trees = self.list(client, true, label).await?.into_iter();
+        trees.map(|tree| Document::new(tree).map_err(Failure::error)).collect()
+    }
+
+    /// All of them that have a label; with `spec` only what was declared of each.
+    async fn list(&self, client: &Client, spec: bool, label: Option<&str>) -> Result<Vec<Value>, Failure> {
         let mut all = Vec::new();
         let mut after = String::new();
         loop {
             let label = label.map(|label| format!("&label={}", escaped(label))).unwrap_or_default();
-            let page = format!("/v1/{}?spec=true{label}{after}", self.path);
+            let page = format!("/v1/{}?spec={spec}{label}{after}", self.path);
             let mut page = client.rest(Method::GET, &page, None).await?.1;
-            for tree in page["items"].as_array_mut().into_iter().flatten() {
-                all.push(Document::new(tree.take()).map_err(Failure::error)?);
-            }
+            all.extend(page["items"].as_array_mut().into_iter().flatten().map(Value::take));
             match page["next"].as_str() {
                 Some(next) => after = format!("&after={}", escaped(next)),
                 None => return Ok(all),
