@@ -166,6 +166,13 @@ fn what_docker_cannot_say_outlives_its_updates_and_a_secret_can_be_exchanged() {
     site.docker(0, &exchange);
     site.docker(0, &["secret", "rm", "old"]);
     assert_eq!(site.docker(0, &["secret", "ls", "--format", "{{.Name}}"]), "new");
+
+    // The replicas that outlive a failed release are of an earlier one than the way back.
+    assert_eq!(ctl.say_to(&["secret", "create", "bad", "-"], "bad").code, 0);
+    let failing = ["--secret-add", "bad", "--env-add", "MIMIC_FAIL_INIT=1", "--update-order", "start-first"];
+    let update = ["service", "update", "web", "--update-failure-action", "rollback"];
+    assert_eq!(ctl.say(&[&update[..], &failing[..]].concat()).code, 3);
+    site.docker(0, &["secret", "rm", "bad"]);
 }
 
 #[test]
