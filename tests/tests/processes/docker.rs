@@ -259,3 +259,26 @@ fn dockers_tasks_of_a_removed_stack_are_listed_until_they_have_ended() {
     assert_eq!(Vec::from_iter(tasks.as_array().expect("a list").iter().map(shown)), [["remove", "running"]]);
     assert_eq!(site.get(".43/services"), json!([]));
 }
+
+#[test]
+fn docker_brings_the_newest_config_to_a_service_that_was_rolled_back() {
+    let site = Site::start();
+    let ctl = site.cluster.ctl();
+    assert_eq!(ctl.say_to(&["config", "create", "c", "-"], "old").code, 0);
+    ctl.ok(&["service", "create", "--name", "web", "--replicas", "0", "--config", "c", "app:1"])
+        .expect("made");
+    assert_eq!(ctl.say_to(&["config", "update", "c", "-"], "new").code, 0);
+    ctl.ok(&["service", "rollback", "web"]).expect("it is back");
+    let mounted_after = |id: Option<Value>| {
+        let mut shown = site.get(".43/services/web");
+        if let Some(id) = id {
+            shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Configs"][0]["ConfigID"] = id;
+        }
+        let path = format!(".43/services/web/update?version={}", shown["Version"]["Index"]);
+        assert!(site.ask(Method::POST, &path, &[], &shown["Spec"]).0.is_success());
+        let view = site.cluster.service("web").expect("it is there");
+        view["service"]["spec"]["template"]["container"]["configs"][0]["version"].clone()
+    };
+    assert_eq!(mounted_after(None), 1);
+    assert_eq!(mounted_after(Some(site.get(".43/configs/c")["ID"].clone())), 2);
+}

@@ -17,7 +17,8 @@ mod wording;
 use std::collections::BTreeMap;
 
 use model::{
-    container::Mount,
+    container::{ContainerSpec, Mount},
+    item::MAX_VERSIONS,
     network::Network,
     placement::Constraint,
     registry::is_named,
@@ -27,7 +28,10 @@ use model::{
 };
 use serde_json::Value;
 
-use super::fields::{Fields, Notes};
+use super::{
+    fields::{Fields, Notes},
+    item_id,
+};
 pub use show::template;
 pub use wording::LABEL;
 
@@ -123,6 +127,7 @@ pub fn change(
     let (theirs, warnings) = after.finish(theirs)?;
     let mut spec = merge::specs(present, &base, &theirs)
         .map_err(|error| ApiError::new(ErrorCode::Internal, format!("the changed declaration: {error}")))?;
+    take_newer_versions(&given, &mut spec.template.container);
     if base.ports != theirs.ports {
         spec.ports = ports(&present.ports, &theirs.ports);
     }
@@ -151,6 +156,20 @@ pub fn change(
     }
     wording::keep(&given, &show::spec(&spec, known), &mut spec.labels);
     Ok((spec, warnings))
+}
+
+/// Mounts the version of a secret or config whose id was sent, if that is newer than the mounted
+/// one: so it is after a rollback, when the same files are deployed again.
+fn take_newer_versions(given: &Value, container: &mut ContainerSpec) {
+    let notes = Notes::default();
+    let given = Fields::new(given, &notes).section("TaskTemplate").section("ContainerSpec");
+    let ids = |list, id| given.sections(list).into_iter().filter_map(move |mount| mount.text(id));
+    let sent: Vec<String> = ids("Secrets", "SecretID").chain(ids("Configs", "ConfigID")).collect();
+    for (kind, mount) in container.files_mut() {
+        let newer = mount.version.into_iter().flat_map(|own| (own + 1..).take(MAX_VERSIONS));
+        let named = newer.filter(|number| sent.contains(&item_id(kind, &mount.name, *number))).last();
+        mount.version = named.or(mount.version);
+    }
 }
 
 /// Where `docker stack deploy` puts the image as its file has it.
