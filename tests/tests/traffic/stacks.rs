@@ -324,3 +324,33 @@ fn a_removal_ends_crons_first_and_a_deployment_waits_for_all_of_it() {
     );
     site.ok(&["cron", "inspect", "app-nightly"]);
 }
+
+#[test]
+fn a_migration_is_waited_for_if_only_a_cron_needs_it_and_if_it_is_renamed() {
+    let Some(site) = Site::start("a migration of a cron", 1) else { return };
+    let compose = site.cluster.dir().join("nightly.yaml");
+    let deploy = |job: &str, [millis, code]: [&str; 2], more: &[&str]| {
+        let text = format!(
+            "services:
+  {job}: {{ image: '{MIMIC_1}', command: [work, '{millis}', '{code}'], restart: 'no' }}
+  report:
+    image: '{MIMIC_1}'
+    depends_on: {{ {job}: {{ condition: service_completed_successfully }} }}
+    x-orch: {{ schedule: '0 3 1 1 *' }}"
+        );
+        std::fs::write(&compose, text).expect("a file");
+        let args = ["stack", "deploy", "-c", compose.to_str().expect("text"), "app"];
+        site.cluster.ctl().say(&[&args, more].concat())
+    };
+    let failed = deploy("migrate", ["2000", "9"], &[]);
+    assert!(failed.code != 0 && failed.err.contains("job app_migrate has failed"), "{failed:?}");
+    assert_ne!(site.cluster.ctl().say(&["cron", "inspect", "app-report"]).code, 0);
+
+    assert_eq!(deploy("migrate", ["600000", "0"], &["--detach"]).code, 0);
+    let runs = || site.ok(&["job", "ps", "app_migrate"]).contains("running");
+    wait::until_true("the migration", PATIENCE, runs).expect("it runs");
+    for job in ["migrate", "upgrade"] {
+        let refused = deploy(job, ["10", "0"], &["--detach", "--prune"]);
+        assert!(refused.code == 5 && refused.err.contains("app_migrate still runs"), "{refused:?}");
+    }
+}

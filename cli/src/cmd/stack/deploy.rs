@@ -26,7 +26,9 @@ use super::{
     admit::{Quotas, ask_ahead},
     former::FormerConfigs,
     is_declared,
-    migrations::{await_replaced_jobs, digests_before_jobs, no_job_runs_ahead, with_image_of_start},
+    migrations::{
+        await_jobs_of_crons, await_replaced_jobs, digests_before_jobs, no_job_runs_ahead, with_image_of_start,
+    },
     note_as_deployed,
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags,
@@ -246,6 +248,10 @@ pub(super) async fn run(
             }
             is_not_overtaken(&client, stack, &plan, &present, prune).await?;
         }
+    }
+    if let Err(failure) = await_jobs_of_crons(session, &client, stack, (&targets, index), flags).await {
+        let failure = go_back(session, &client, stack, &changed, flags, failure).await;
+        return Err(with_what_is_left(failure, &plan, prune));
     }
     // Only now: the waits in between do not watch a new service once more each.
     for target in &mut targets {
@@ -487,7 +493,7 @@ fn shares_data(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 ///
 /// # Errors
 /// Exit 3 when one of them has failed; those of the wait.
-async fn await_job(
+pub(super) async fn await_job(
     session: &Session,
     client: &Client,
     spec: &ServiceSpec,

@@ -11,13 +11,18 @@ use model::{
 };
 use tokio::time::timeout;
 
-use super::plan::{Change, Plan, Present, ServicePlan};
+use super::{
+    deploy::await_job,
+    plan::{Change, Plan, Present, ServicePlan},
+};
 use crate::{
+    args::WaitFlags,
     client::Client,
-    cmd::item::if_there,
+    cmd::{Session, item::if_there},
+    compose::Stack,
     exit::{Code, Failure},
     output::{self, progress::Progress},
-    wait,
+    wait::{self, Target},
 };
 
 /// A release that a job has held back stops its first replica by then.
@@ -60,8 +65,30 @@ pub(super) async fn no_job_runs_ahead(
     Ok(())
 }
 
-/// Waits for the running jobs that the plan replaces and a service needs, and says whether it
-/// has waited. A migration that is stopped midway may leave a schema that no release fits.
+/// Waits for the jobs among the targets that a cron needs: none of its runs could begin.
+///
+/// # Errors
+/// Those of [`await_job`].
+pub(super) async fn await_jobs_of_crons(
+    session: &Session,
+    client: &Client,
+    stack: &Stack,
+    (targets, index): (&[Target], u64),
+    flags: &WaitFlags,
+) -> Result<(), Failure> {
+    let is_needed = |job: &ServiceSpec| stack.crons.iter().any(|cron| cron.job.needs.contains(&job.name));
+    for job in stack.services.iter().filter(|it| it.job.is_some() && is_needed(it) && !flags.detach) {
+        let mut targets = targets.to_vec();
+        targets.sort_by_key(|target| target.name == job.name);
+        if targets.last().is_some_and(|last| last.name == job.name) {
+            await_job(session, client, job, (&targets, index), flags).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits for the running jobs that the plan replaces and a service or cron needs, and says whether
+/// it has waited. A migration that is stopped midway may leave a schema that no release fits.
 ///
 /// # Errors
 /// Those of the wait; exit 5 in its place with `detach`.
@@ -74,12 +101,23 @@ pub(super) async fn await_replaced_jobs(
     let unchanged =
         |it: Failure| Failure { message: format!("{it}\nno service of the stack was changed"), ..it };
     // A new migration is needed by no service there until it has ended.
-    let specs = || present.services.iter().map(|it| &*it.spec).chain(plan.services.iter().map(|it| &it.spec));
+    let is_needed = |name: &String| {
+        let services =
+            present.services.iter().map(|it| &*it.spec).chain(plan.services.iter().map(|it| &it.spec));
+        let crons = present.crons.iter().chain(plan.crons.iter().map(|(cron, _)| cron));
+        services.chain(crons.map(|cron| &*cron.job)).any(|other| other.needs.contains(name))
+    };
+    // A job that is not declared any more may have got another name.
+    let is_new =
+        |it: &ServicePlan| it.spec.job.is_some() && it.change == Change::Create && is_needed(&it.name);
+    let is_renamed = |name| plan.surplus.services.contains(name) && plan.services.iter().any(is_new);
+    let again = plan.services.iter().filter(|job| job.change == Change::Again).map(|job| &job.name);
+    let is_job = |name: &&String| present.service(name).is_some_and(|known| known.job.is_some());
     let mut has_waited = false;
-    for ServicePlan { name, .. } in plan.services.iter().filter(|job| job.change == Change::Again) {
+    for name in again.chain(plan.surplus.services.iter().filter(is_job)) {
         let is_open = |known: &Service| known.job.as_ref().is_some_and(|job| !job.is_over());
         if present.service(name).is_some_and(is_open)
-            && specs().any(|other| other.needs.contains(name))
+            && (is_needed(name) || is_renamed(name))
             && let Some((view, index)) = if_there(wait::view(client, name.clone()).await)?
             && view.tasks.iter().any(|task| task.is_active() && task.observed.state == TaskState::Running)
         {
