@@ -16,6 +16,7 @@ use std::{
 use converge::{Expected, Judgement, Nodes, Verdict};
 use futures_util::FutureExt as _;
 use model::{
+    cron::{Cron, CronSpec},
     event::{Event, EventKind, Revision},
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeState},
@@ -510,14 +511,23 @@ fn after_drain(rows: &[TaskRow], left: &BTreeMap<TaskId, (ServiceId, Slot)>) -> 
     told
 }
 
-/// Warns of the services that need those which were removed.
+/// Warns of the services and crons that need those which were removed.
 pub async fn warn_of_needs(client: &Client, removed: &[&str]) {
+    if removed.is_empty() {
+        return;
+    }
     // The removal is done, whatever becomes of this question.
     let rows: Vec<ServiceRow> = client.ask(Request::ListServices).await.unwrap_or_default();
     for other in rows.iter().map(|row| &row.service).filter(|other| !other.removing && other.job.is_none()) {
         for gone in other.spec.needs.iter().filter(|name| removed.contains(&name.as_str())) {
             let name = &other.spec.name;
             output::warn(format!("service {name} needs {gone}, and starts no new replica without it"));
+        }
+    }
+    let crons: Vec<Cron> = client.ask(Request::ListCrons).await.unwrap_or_default();
+    for CronSpec { name, job, .. } in crons.iter().map(|cron| &*cron.spec) {
+        for gone in job.needs.iter().filter(|name| removed.contains(&name.as_str())) {
+            output::warn(format!("cron {name} needs {gone}, and its runs wait for it"));
         }
     }
 }

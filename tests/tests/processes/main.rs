@@ -28,6 +28,8 @@ mod scripts;
 mod secrets;
 mod stack_edits;
 mod stack_ports;
+#[cfg(test)]
+mod stack_prunes;
 mod tokens;
 mod trust;
 mod units;

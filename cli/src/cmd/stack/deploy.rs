@@ -29,7 +29,7 @@ use super::{
     migrations::{
         await_jobs_of_crons, await_replaced_jobs, digests_before_jobs, no_job_runs_ahead, with_image_of_start,
     },
-    note_as_deployed,
+    note_as_deployed, note_pruned,
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags,
     remove::{after_removal, spare_certificates},
@@ -120,6 +120,7 @@ pub(super) async fn run(
         going = surplus().collect();
     }
     ask_ahead(&client, &plan, &present, quotas.excess(&plan, &present, &going)).await?;
+    let mut pruned: Vec<String> = going.iter().map(|old| old.spec.name.clone()).collect();
     for old in going {
         let name = &old.spec.name;
         plan.surplus.services.retain(|other| other != name);
@@ -280,7 +281,11 @@ pub(super) async fn run(
         remove_services(&client, &plan.surplus.services).await?;
         for name in std::mem::take(&mut plan.surplus.services) {
             output::note(format!("service {name} is not declared any more and was removed"));
+            pruned.push(name);
         }
+        wait::warn_of_needs(&client, &Vec::from_iter(pruned.iter().map(String::as_str))).await;
+        pruned.retain(|name| present.service(name).is_some_and(|known| known.job.is_none()));
+        note_pruned(&client, &stack.name, &pruned).await;
         if !crons.crons.is_empty() {
             await_ended_runs(&client, &stack.name).await?;
         }
@@ -562,9 +567,8 @@ async fn prepare(
             let (StackFile { kind, name, .. }, others) = (file, services.join(", "));
             spread.push(format!("the new value of {kind} {name} has gone to {others}, outside these files"));
         }
-        let presenting = present.presenting(file).join(", ");
-        if !presenting.is_empty() && present.newest(file.kind, &file.name) < Some(version) {
-            spread.push(format!("the ports of {presenting} present the new certificate {}", file.name));
+        if present.newest(file.kind, &file.name) < Some(version) {
+            spread.extend(present.taken_at_once(file));
         }
         stored.push(version);
         index = at;

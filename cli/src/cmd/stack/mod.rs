@@ -29,7 +29,7 @@ use model::{
         ApiError, ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter,
     },
     service::{RolloutState, Service, ServiceSpec},
-    stack::DIGEST,
+    stack::{DIGEST, REMOVED},
     validate::lint_service,
 };
 
@@ -485,19 +485,36 @@ async fn note_as_deployed(client: &Client, stack: &Stack) -> Result<(), Failure>
         let Some(known) = known else { continue };
         let digest = plan::digest(&known.spec);
         if known.spec.labels.get(DIGEST).is_some_and(|noted| *noted != digest) {
-            let mut spec = ServiceSpec::clone(&known.spec);
-            spec.labels.insert(DIGEST.to_owned(), digest);
-            let expected = known.generation;
-            let update = |spec| Request::UpdateService { service: known.id.to_string(), expected, spec };
-            let (same, noted) = (update(known.spec.clone()), update(Arc::new(spec)));
-            // Under a newer policy the managers add signatures to any update, which makes it a
-            // release, or they refuse it, which a preview keeps out of the audit.
-            if would_change(client, same).await == Some(false)
-                && would_change(client, noted.clone()).await.is_some()
-            {
-                client.change(noted).await?;
-            }
+            set_label(client, known, DIGEST, digest).await?;
         }
+    }
+    Ok(())
+}
+
+/// Notes removed services in one service of the last deployment, unless that has noted them: one
+/// that only prunes leaves no other trace, and a rollback would take back the one before it.
+async fn note_pruned(client: &Client, stack: &str, pruned: &[String]) {
+    let Ok(rows) = services(client, stack).await else { return };
+    let staying = rows.iter().map(|row| &row.service).filter(|it| it.job.is_none() && !it.removing);
+    let Some(last) = staying.max_by_key(|service| plan::stamp(&service.spec)) else { return };
+    if let Some(name) = pruned.first().filter(|_| !last.spec.labels.contains_key(REMOVED)) {
+        // All is deployed, and one name is enough for the refusal.
+        drop(set_label(client, last, REMOVED, name.clone()).await);
+    }
+}
+
+/// Gives a service a label, where that changes nothing else.
+async fn set_label(client: &Client, known: &Service, key: &str, value: String) -> Result<(), Failure> {
+    let mut spec = ServiceSpec::clone(&known.spec);
+    spec.labels.insert(key.to_owned(), value);
+    let expected = known.generation;
+    let update = |spec| Request::UpdateService { service: known.id.to_string(), expected, spec };
+    let (same, noted) = (update(known.spec.clone()), update(Arc::new(spec)));
+    // Under a newer policy the managers add signatures to any update, which makes it a release, or
+    // they refuse it, which a preview keeps out of the audit.
+    if would_change(client, same).await == Some(false) && would_change(client, noted.clone()).await.is_some()
+    {
+        client.change(noted).await?;
     }
     Ok(())
 }

@@ -269,10 +269,14 @@ impl Present {
     /// A warning for each volume or directory with data that another one takes the place of.
     pub fn left_volumes(&self, stack: &Stack) -> Vec<String> {
         let mut warnings = Vec::new();
+        let surplus = surplus(stack, self).services;
         for ServiceSpec { name, template, .. } in &stack.services {
-            let Some(known) = self.service(name) else { continue };
-            let (before, after) = (&known.spec.template.container.mounts, &template.container.mounts);
-            for old in before.iter().filter(|old| !old.cache && !old.read_only) {
+            // A new one may be any of those that go, under another name.
+            let former = if self.service(name).is_some() { std::slice::from_ref(name) } else { &surplus };
+            let before = former.iter().filter_map(|name| self.service(name));
+            let after = &template.container.mounts;
+            let before = before.flat_map(|known| &known.spec.template.container.mounts);
+            for old in before.filter(|old| !old.cache && !old.read_only) {
                 let new = after.iter().find(|new| new.target == old.target).map(|new| &new.source);
                 let Some(new) = new.filter(|_| after.iter().all(|new| new.source != old.source)) else {
                     continue;
@@ -319,12 +323,17 @@ impl Present {
         warnings
     }
 
-    /// The services of the stack whose ports present a secret as their certificate.
-    pub fn presenting(&self, file: &StackFile) -> Vec<&str> {
-        let presents =
-            |port: &IngressPort| file.kind == ItemKind::Secret && port.certificate() == Some(&file.name);
-        let all = self.services.iter().filter(|service| service.spec.ports.iter().any(presents));
-        all.map(|service| service.spec.name.as_str()).collect()
+    /// What of the stack takes a new value without a release, in words: ports that present it as
+    /// their certificate, and crons.
+    pub fn taken_at_once(&self, StackFile { kind, name, .. }: &StackFile) -> Vec<String> {
+        let presents = |port: &IngressPort| *kind == ItemKind::Secret && port.certificate() == Some(name);
+        let services = self.services.iter().filter(|service| service.spec.ports.iter().any(presents));
+        let services = services.map(|service| service.spec.name.as_str()).collect::<Vec<_>>().join(", ");
+        let ports = format!("the ports of {services} present the new certificate {name}");
+        let mounts = |cron: &&CronSpec| cron.job.template.container.mounts_item(*kind, name).next().is_some();
+        let crons = self.crons.iter().filter(mounts);
+        let runs = crons.map(|cron| format!("runs of cron {} get the new value of {kind} {name}", cron.name));
+        (!services.is_empty()).then_some(ports).into_iter().chain(runs).collect()
     }
 
     /// Whether the networks that are there can stay as they are.

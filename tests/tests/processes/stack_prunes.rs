@@ -1,0 +1,53 @@
+//! Deployments that drop or rename services, or are refused: what people are told of them.
+
+use tests::cluster::{Cluster, Plan};
+
+use crate::stack_edits::{deploy, ends};
+
+#[test]
+fn rollback_does_not_go_past_a_deployment_that_only_pruned() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let [old, new] = [("web", "environment: [A=1]"), ("web", "environment: [A=2]")];
+    for web in [old, new] {
+        ends(deploy(&cluster, &[web, ("worker", "")], &[]), 0, "");
+    }
+    ends(deploy(&cluster, &[new], &["--prune"]), 0, "s_worker is not declared any more");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "has ended service s_worker");
+    ends(deploy(&cluster, &[new], &[]), 0, "is as declared");
+    ends(deploy(&cluster, &[("web", "environment: [A=3]")], &[]), 0, "");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "");
+}
+
+#[test]
+fn prune_tells_of_the_left_out_cron_that_needs_what_it_removes() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let dump = |db| {
+        format!("profiles: [night], depends_on: [{db}], x-orch: {{ schedule: '0 3 1 1 *' }}, deploy: {{}}")
+    };
+    ends(deploy(&cluster, &[("db", ""), ("dump", &dump("db"))], &["--profile", "night"]), 0, "");
+    ends(deploy(&cluster, &[("pg", ""), ("dump", &dump("pg"))], &["--prune"]), 0, "cron s-dump needs s_db");
+}
+
+#[test]
+fn a_volume_that_is_renamed_with_its_service_is_told_with_the_way_to_its_data() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(deploy(&cluster, &[("db", "volumes: ['data:/var/lib/mysql']")], &[]), 0, "");
+    let renamed = [("maria", "volumes: ['/var/lib/mysql']")];
+    ends(deploy(&cluster, &renamed, &["--prune"]), 0, "give the volume `name: s_data`");
+}
+
+#[test]
+fn refused_deployment_tells_of_the_cron_that_has_its_new_config() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let run = |value: &str, web: &str| {
+        let text = format!(
+            "configs: {{ c: {{ content: {value} }} }}
+services:
+  web: {{ image: 'app:1', deploy: {{ {web} }} }}
+  dump: {{ image: 'app:1', configs: [c], x-orch: {{ schedule: '0 3 1 1 *' }} }}"
+        );
+        cluster.ctl().say_to(&["stack", "deploy", "-c", "-", "s"], &text)
+    };
+    ends(run("old", "replicas: 0"), 0, "");
+    ends(run("new", "mode: global"), 2, "runs of cron s-dump get the new value of config s_c; that is not");
+}
