@@ -207,9 +207,10 @@ fn has_reason(task: &Task, state: &Store) -> bool {
     let mut slot = state.tasks_of_slot(task.service, task.slot);
     let done = service.job.is_some() && slot.any(|task| task.observed.state == TaskState::Completed);
     // One that is not ready any more is replaced within a world's time when nobody serves, or when a newer one does.
-    let mut healthy = state.replicas_of_service(task.service).filter(|other| other.observed.is_healthy());
+    let healthy = state.replicas_of_service(task.service).filter(|other| other.observed.is_healthy());
+    let newest = healthy.map(|other| other.created).max();
     let unready = task.observed.health == Health::Unready
-        && healthy.all(|other| task.unfit_since.is_some_and(|since| other.created > since));
+        && newest.is_none_or(|newest| task.unfit_since.is_some_and(|since| newest > since));
     // One that was to move, and ended before its successor was good, begins anew elsewhere.
     let moves = task.moves;
     let changed = moves || over || done || ended || service.removing || scaled || !state.is_current(task);

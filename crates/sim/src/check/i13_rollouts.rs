@@ -129,7 +129,7 @@ fn waits_for_paused_node(store: &Store, service: &Service) -> bool {
     let active = || store.replicas_of_service(service.id).filter(|task| task.is_active());
     store.nodes().filter(|node| node.spec.availability == Availability::Pause).any(|node| {
         let mut former = active().filter(|task| task.template != service.template);
-        active().all(|task| task.template != service.template)
+        active().all(|task| task.template != service.template || task.node.is_none())
             || former.any(|task| task.node == Some(node.id) && !task.observed.is_healthy())
     })
 }
