@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use hyper::client::conn::http2::handshake;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tests::wait;
 
 use super::backend::Backend;
@@ -92,4 +94,25 @@ fn a_silent_client_waits_in_the_kernel_only_while_its_port_speaks_http() {
         mesh.serve(&config(tcp(port, target), &[1]));
         wait::until_true("a connection to be accepted at once", LIMIT, || !is_deferred(port)).unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kept_connections_end_when_their_port_has_become_one_of_tcp() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut first = Client::connect(port).unwrap();
+    let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let (mut second, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let mut statuses = async || {
+        let request = http::Request::get("http://a/").body(String::new()).unwrap();
+        let of_second = second.send_request(request).await.unwrap().status().as_u16();
+        [first.ask("GET", "/", "", "").unwrap().status, of_second]
+    };
+    assert_eq!(statuses().await, [200, 200]);
+    mesh.serve(&config(tcp(port, target), &[1]));
+    assert_eq!(statuses().await, [503, 503]);
+    assert!(tokio::time::timeout(LIMIT, connection).await.is_ok(), "that of HTTP/2 has ended");
+    assert!(first.is_closed(LIMIT));
 }

@@ -15,7 +15,7 @@ use mesh::{
     balance::{Draw, Failure, HANGS, HANGS_SURELY},
     http as rules,
     retry::Body,
-    table::{HttpRoute, Port, Replica},
+    table::{HttpRoute, HttpRoutes, Port, Replica},
 };
 use model::{id::ServiceId, route::Backend};
 use tokio::time::Instant;
@@ -103,8 +103,9 @@ async fn answer<S: ClientStream>(
             }
             (service, note)
         }
-        // Without a request the connection ends: a proxy would go on to send cookies in clear.
-        Err(why @ Unrouted::Plain) => return client.refuse(why.refusal(), None).await,
+        // Without a request the connection ends: a proxy would go on to send cookies in clear, and
+        // a new connection is served if the port is one of TCP by now.
+        Err(why @ (Unrouted::Plain | Unrouted::Port)) => return client.refuse(why.refusal(), None).await,
         Err(why) => return client.refuse(why.refusal(), Some(asked)).await,
     };
     proxy.balancer().budget(service).deposit();
@@ -172,13 +173,18 @@ async fn refuse<S: ClientStream>(
     client.refuse(refusal, Some(asked)).await
 }
 
-fn find<'a>(table: &'a Table, arrival: &Arrival, asked: &Asked) -> Result<&'a HttpRoute, Unrouted> {
+/// The routes of a connection's port, unless that has changed so that the connection is of no use.
+pub(super) fn routes<'a>(table: &'a Table, arrival: &Arrival) -> Result<&'a HttpRoutes, Unrouted> {
     let Some(Port::Http(routes)) = table.ports.get(&arrival.port) else { return Err(Unrouted::Port) };
     if !arrival.secure && !routes.certificates.is_empty() {
         return Err(Unrouted::Plain);
     }
+    Ok(routes)
+}
+
+fn find<'a>(table: &'a Table, arrival: &Arrival, asked: &Asked) -> Result<&'a HttpRoute, Unrouted> {
     let host = rules::without_port(asked.request.host());
-    routes.find(host, asked.request.path()).ok_or(Unrouted::Request)
+    routes(table, arrival)?.find(host, asked.request.path()).ok_or(Unrouted::Request)
 }
 
 /// A request and the replicas of one table.

@@ -65,7 +65,7 @@ impl Unrouted {
     /// The answer to it.
     pub fn refusal(self) -> Reply {
         match self {
-            Self::Port => refuse(StatusCode::SERVICE_UNAVAILABLE, "this port is not published any more\n"),
+            Self::Port => refuse(StatusCode::SERVICE_UNAVAILABLE, "this port has no HTTP routes any more\n"),
             Self::Plain => refuse(StatusCode::BAD_REQUEST, "this port takes only HTTPS by now\n"),
             Self::Request => refuse(StatusCode::NOT_FOUND, NO_SERVICE),
             Self::NoReplica => refuse(StatusCode::SERVICE_UNAVAILABLE, "no replica is ready\n"),

@@ -35,6 +35,7 @@ use mesh::http1::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
+    sync::Notify,
     time::{sleep, timeout},
 };
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -69,6 +70,8 @@ struct Connection {
     requests: AtomicU64,
     /// Those that are being answered.
     open: TaskTracker,
+    /// Told when its port has changed so that only a new connection can be served.
+    outdated: Notify,
 }
 
 /// A request, as if it came over a connection of its own.
@@ -104,7 +107,12 @@ struct Answer {
 
 /// Serves a connection.
 pub async fn serve(arrival: Arrival, io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
-    let client = Arc::new(Connection { arrival, requests: AtomicU64::new(0), open: TaskTracker::new() });
+    let client = Arc::new(Connection {
+        arrival,
+        requests: AtomicU64::new(0),
+        open: TaskTracker::new(),
+        outdated: Notify::new(),
+    });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -123,6 +131,7 @@ pub async fn serve(arrival: Arrival, io: impl AsyncRead + AsyncWrite + Unpin + S
     tokio::select! {
         _ended = connection.as_mut() => return,
         () = client.arrival.proxy.retiring.cancelled() => {}
+        () = client.outdated.notified() => {}
         () = client.unused_for(IDLE) => {}
     }
     connection.as_mut().graceful_shutdown();
@@ -156,6 +165,9 @@ async fn answer(client: Arc<Connection>, request: Request<Incoming>) -> Result<R
     let written = Written::default();
     let stream = Stream { request: as_text(request), written: written.clone() };
     client.requests.fetch_add(1, Ordering::Relaxed);
+    if engine::routes(&client.arrival.proxy.table.load(), &client.arrival).is_err() {
+        client.outdated.notify_one();
+    }
     let is_refused = Arc::new(AtomicBool::new(false));
     let told = is_refused.clone();
     let mut serving = Box::pin(async move {
