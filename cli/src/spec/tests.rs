@@ -713,6 +713,18 @@ fn one_of_several_ports_of_a_target_is_removed_and_what_else_goes_is_said() {
 }
 
 #[test]
+fn a_route_without_tls_ends_no_other_route_with_it_and_a_new_protocol_is_warned_of() {
+    let before = created(&["--name", "web", "-p", "443:8080,host=a.example,tls=a", "web:1"]).unwrap();
+    let add = |port| updated(&before, &["--publish-add", port]).map(|(_, warnings)| warnings.concat());
+    assert!(add("443:8080,host=b.example").is_err());
+    assert_eq!(add("443:8080,host=a.example").unwrap(), "");
+    assert!(
+        updated(&before, &["--publish-rm", "443:8080", "--publish-add", "443:8080,host=b.example"]).is_ok()
+    );
+    assert!(add("443:8081,host=a.example,tls=a,backend=h2c").unwrap().contains("change at once"));
+}
+
+#[test]
 fn a_port_or_a_device_that_is_added_again_changes_nothing() {
     let line = "--name web -p 53:53/udp -p 54:54/udp --device /dev/kvm --device /dev/fuse web:1";
     let spec = created(&line.split(' ').collect::<Vec<_>>()).unwrap();

@@ -161,6 +161,7 @@ impl Change {
                     .push(format!("--publish-rm {text} removes {all} ports; PUBLISHED:TARGET names one")),
             }
         }
+        let before = spec.ports.clone();
         for port in self.problems.all("--publish-add", &lists.publish_add, value::port) {
             match port {
                 Published::Host(port) => {
@@ -187,6 +188,30 @@ impl Change {
                     spec.ports.insert(place.unwrap_or(spec.ports.len()), *port);
                 }
             }
+        }
+        before.iter().for_each(|old| self.replaced_port(old, &spec.ports));
+    }
+
+    /// Refuses, or warns of, what the ports that there are `now` do to the clients of an old one.
+    fn replaced_port(&mut self, old: &IngressPort, now: &[IngressPort]) {
+        let published = old.published;
+        let same_number = || now.iter().filter(|new| new.published == published);
+        let speaks = |port: &IngressPort| {
+            (port.http.as_ref().map(|it| it.backend).unwrap_or_default(), port.proxy_protocol)
+        };
+        match same_number().find(|new| hosts_and_path(new) == hosts_and_path(old)) {
+            Some(new) if new.target != old.target && speaks(new) != speaks(old) => self.warnings.push(format!(
+                "port {published}: backend and proxy-protocol change at once, also for replicas that keep \
+                 target {} until they are replaced",
+                old.target
+            )),
+            None if old.tls().is_some() && same_number().any(|new| new.http.is_some() && new.tls().is_none()) => {
+                let why = format!(
+                    "port {published} has routes with TLS, which this would end: add tls=, or --publish-rm {published}:{} too", old.target
+                );
+                self.problems.add("--publish-add", why);
+            }
+            _ => {}
         }
     }
 
