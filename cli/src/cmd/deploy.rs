@@ -16,8 +16,8 @@ use model::{
     registry::names_contents,
     request::{ErrorCode, Request, ServiceView},
     service::{
-        ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep,
-        Service, TemplateVersion,
+        CanaryPolicy, ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState,
+        RolloutStep, Service, TemplateVersion,
     },
     task::Task,
 };
@@ -159,7 +159,7 @@ async fn stay(
     client: &Client,
     service: &Service,
     (image, index): (&str, u64),
-    DeployRelease { flags, at_next_window, .. }: &DeployRelease,
+    DeployRelease { flags, at_next_window, manual, .. }: &DeployRelease,
 ) -> Result<Code, Failure> {
     match present(service, image) {
         Present::Already | Present::Other => {
@@ -182,6 +182,15 @@ async fn stay(
         Present::Stopped(why) => Err(stopped(client, service, &why)),
         Present::Coming => {
             let (name, number) = (&service.spec.name, service.template.0);
+            let is_manual = |canary: &CanaryPolicy| canary.promotion == Promotion::Manual;
+            let is_asked = *manual || service.spec.update.canary.as_ref().is_some_and(is_manual);
+            // Exit 0 would say that every replica runs it.
+            if !is_asked && service.rollout.as_ref().and_then(Rollout::holding).is_some_and(is_manual) {
+                let message = format!(
+                    "{name}: release {number} has this image for its canaries only, until: orchctl deploy promote {name}"
+                );
+                return Err(Failure::new(Code::CONFLICT, message));
+            }
             output::note(format!("{name}: release {number} with this image is under way"));
             if *at_next_window
                 && is_held(client, &wait::view(client, service.id.to_string()).await?.0).await?

@@ -252,6 +252,9 @@ fn canaries_wait_for_a_word_and_no_request_fails_meanwhile() {
     assert_eq!(versions, ["1", "1", "2"]);
     let busy = site.deploy(MIMIC_BROKEN, &[]);
     assert_eq!(busy.code, 5, "canaries that wait are a deployment under way: {}", busy.all());
+    assert_eq!(site.deploy(MIMIC_2, &["--canary", "1", "--manual"]).code, 0, "the same again");
+    let for_all = site.deploy(MIMIC_2, &[]);
+    assert!(for_all.code == 5 && for_all.err.contains("for its canaries only"), "{for_all:?}");
 
     site.ok(&["deploy", "abort", "web"]);
     assert_eq!(site.versions(), ["1", "1", "1"]);
