@@ -10,7 +10,7 @@ use model::{
     job::{JobState, JobStatus},
     obstacle::Obstacle,
     request::{ErrorCode, ItemView, Request, ServiceView, TaskNode},
-    service::{ImagePin, Mode, Service, ServiceSpec},
+    service::{ImagePin, Mode, Rollout, ServiceSpec},
     task::{Task, TaskState},
 };
 
@@ -33,7 +33,7 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
         Some(service) => Some(wait::view(&client, service.clone()).await?.0),
         None => None,
     };
-    let like = view.as_ref().map(|view| as_it_runs(&view.service));
+    let like = view.as_ref().map(as_it_runs);
     let tail = tail();
     let mut spec = spec::job::run(&run, like.as_ref(), &tail)?;
     if let Some(view) = &view {
@@ -84,10 +84,20 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
 }
 
 /// A service's declaration with the digest that it runs: its tag may mean another image by now.
-fn as_it_runs(service: &Service) -> ServiceSpec {
-    let mut spec = (*service.spec).clone();
+/// While replicas are left from before a release that is not done, it is theirs: that release may
+/// have failed, and the job gets the service's real data.
+fn as_it_runs(ServiceView { service, tasks, .. }: &ServiceView) -> ServiceSpec {
+    let is_open = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
+    let left = tasks.iter().filter(|task| is_open && task.is_active() && !service.is_current(task.template));
+    let before = left.map(|task| task.template).min();
+    if let Some(before) = before {
+        let (name, newest) = (&service.spec.name, service.template.0);
+        output::note(format!("release {newest} of {name} is not done: this runs release {}", before.0));
+    }
+    let version = before.unwrap_or(service.template);
+    let mut spec = service.spec_with(version);
     let image = &mut spec.template.container.image;
-    if let Some(ImagePin::Digest(pin)) = service.pins.get(&service.template)
+    if let Some(ImagePin::Digest(pin)) = service.pins.get(&version)
         && let Some((_, digest)) = pin.split_once('@').filter(|_| !image.contains('@'))
     {
         *image = format!("{image}@{digest}");

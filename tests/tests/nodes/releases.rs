@@ -255,6 +255,9 @@ fn canaries_wait_for_a_word_and_no_request_fails_meanwhile() {
     assert_eq!(site.deploy(MIMIC_2, &["--canary", "1", "--manual"]).code, 0, "the same again");
     let for_all = site.deploy(MIMIC_2, &[]);
     assert!(for_all.code == 5 && for_all.err.contains("for its canaries only"), "{for_all:?}");
+    site.ok(&["run", "--like", "web", "--name", "report", "--detach", "--", "work", "10", "0"]);
+    let job = site.cluster.ctl().json(&["job", "inspect", "report"]).expect("the job");
+    assert_eq!(job[0]["service"]["spec"]["template"]["container"]["image"], MIMIC_1, "it is not released");
 
     site.ok(&["deploy", "abort", "web"]);
     assert_eq!(site.versions(), ["1", "1", "1"]);
