@@ -177,7 +177,7 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         }
         (Some(RolloutState::Done), _) | (Some(RolloutState::Paused), None) => None,
         (Some(RolloutState::RolledBack), Some(rollout)) if !rollout.counts_failures() => None,
-        _ if awaits_a_person(service) => None,
+        _ if is_standing_still(view, expected) => None,
         _ => Some(Standing::Working),
     };
     let mut lines: Vec<Line> =
@@ -336,7 +336,7 @@ fn verdict(
         let name = event::task_name(&view.service.spec.name, held.slot);
         return Verdict::Held(format!("{name}: {}", task_text(held, nodes)));
     }
-    if (view.service.is_rolling() && !awaits_a_person(&view.service))
+    if (view.service.is_rolling() && !is_standing_still(view, expected))
         || !no_leftovers
         || slots.contains(&Standing::Working)
     {
@@ -388,6 +388,22 @@ pub fn awaits_a_person(service: &Service) -> bool {
     let awaits =
         |rollout: &Rollout| rollout.state == RolloutState::AwaitingPromotion && waits_for_a_person(rollout);
     service.rollout.as_ref().is_some_and(awaits)
+}
+
+/// Whether a release that is under way is not waited for: it waits for a person, or the change was
+/// of the count alone and the release waits for its canaries' time or for the end of a freeze.
+fn is_standing_still(ServiceView { service, tasks, nodes, .. }: &ServiceView, expected: &Expected) -> bool {
+    let is_frozen = |task: &Task| nodes.iter().any(|node| node.frozen && task.node == Some(node.id));
+    let waits_for_freeze = || {
+        let mut behind =
+            tasks.iter().filter(|task| task.is_active() && !service.is_current(task.template)).peekable();
+        service.is_rolling()
+            && !service.overrides_freezes()
+            && behind.peek().is_some()
+            && behind.all(is_frozen)
+    };
+    let soaks = state_of(service) == Some(RolloutState::AwaitingPromotion);
+    awaits_a_person(service) || (expected.replicas.is_some() && (soaks || waits_for_freeze()))
 }
 
 /// What a person is told then.

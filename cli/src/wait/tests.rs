@@ -177,6 +177,22 @@ fn a_rollout_under_way_is_waited_for_and_its_end_decides() {
 }
 
 #[test]
+fn a_new_count_waits_neither_for_a_freeze_nor_for_the_time_of_canaries() {
+    let verdict = |state, frozen, replicas| {
+        let service = Service { rollout: Some(rollout(state)), ..service(2) };
+        let tasks = vec![task(1, 1, 1, TaskState::Running), running(2, 2)];
+        let node = TaskNode { frozen, ..first_node(NodeState::Ready) };
+        let view = ServiceView { service, tasks, nodes: vec![node], wanted: None };
+        judge(&view, &Expected { replicas, ..Expected::default() }, &nodes(NodeState::Ready)).verdict
+    };
+    for (state, frozen) in [(RolloutState::Updating, true), (RolloutState::AwaitingPromotion, false)] {
+        assert_eq!(verdict(state, frozen, Some(2)), Verdict::Converged);
+        assert_eq!(verdict(state, frozen, None), Verdict::Working);
+    }
+    assert_eq!(verdict(RolloutState::Updating, false, Some(2)), Verdict::Working);
+}
+
+#[test]
 fn why_a_release_went_back_is_not_taken_for_failures_of_the_way_back() {
     let after = |message: &str| {
         let back = Rollout { message: message.into(), ..rollout(RolloutState::RolledBack) };
