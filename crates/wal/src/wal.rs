@@ -219,7 +219,8 @@ impl Wal {
         bytes: u64,
     ) -> Result<Option<SnapshotWriter>, WalError> {
         self.prepared = None;
-        if !self.room.can_spare(bytes) {
+        // The leader's may have to be written meanwhile.
+        if !self.room.can_spare(2 * bytes) {
             return Ok(None);
         }
         match self.begin_snapshot(meta.index, meta.term) {
