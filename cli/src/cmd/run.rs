@@ -10,7 +10,7 @@ use model::{
     job::{JobState, JobStatus},
     obstacle::Obstacle,
     request::{ErrorCode, ItemView, Request, ServiceView, TaskNode},
-    service::{ImagePin, Mode, Rollout, ServiceSpec},
+    service::{ImagePin, Mode, ReleaseResult, Rollout, ServiceSpec},
     task::{Task, TaskState},
 };
 
@@ -89,7 +89,10 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
 fn as_it_runs(ServiceView { service, tasks, .. }: &ServiceView) -> ServiceSpec {
     let is_open = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
     let left = tasks.iter().filter(|task| is_open && task.is_active() && !service.is_current(task.template));
-    let before = left.map(|task| task.template).min();
+    let left = left.map(|task| task.template);
+    // A release that is done may have passed over a replica of a still older one.
+    let is_done = |version: &_| service.release(*version).is_some_and(|it| it.result == ReleaseResult::Done);
+    let before = left.clone().filter(is_done).max().or_else(|| left.min());
     if let Some(before) = before {
         let (name, newest) = (&service.spec.name, service.template.0);
         output::note(format!("release {newest} of {name} is not done: this runs release {}", before.0));
