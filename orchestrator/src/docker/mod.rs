@@ -258,8 +258,8 @@ async fn remove(
     change(caller, question).await.map(drop)
 }
 
-/// What has all services forget their earlier releases if one of those uses something, once no task
-/// that uses it runs. Nothing if one of the services would keep them.
+/// What has all services forget their earlier releases if one of those uses something, once none of
+/// their tasks runs. Nothing if one of the services would keep them.
 async fn settlements(
     caller: &Caller,
     rows: &[ServiceRow],
@@ -280,11 +280,8 @@ async fn settlements(
             if !may.allowed || is_paused || Instant::now() > deadline {
                 return Ok(Vec::new());
             }
-            // After a rollback, replicas of an earlier release may run for good.
-            let runs = |task: &Task| {
-                !task.observed.state.is_terminal()
-                    && service.template_of(task.template).is_some_and(|template| uses(&template.container))
-            };
+            // After a rollback, replicas of an earlier release with the same contents run for good.
+            let runs = |task: &Task| !service.is_current(task.template) && !task.observed.state.is_terminal();
             if service.is_rolled_out() && !view.tasks.iter().any(runs) {
                 let release = Some(service.template);
                 steps.push(Question::SteerRollout { service: id, release, step: RolloutStep::Settle });
