@@ -81,7 +81,7 @@ pub(super) async fn run(
     // Only now it is known which values are new.
     let mut present = present_with_tags(&client, stack).await?;
     let mut plan = Plan::new(stack, &present, now);
-    if await_replaced_jobs(&client, &plan, &present, flags.detach).await? {
+    if await_replaced_jobs(&client, &plan, &present, (prune, flags.detach)).await? {
         present = present_with_tags(&client, stack).await?;
         plan = Plan::new(stack, &present, now);
     }

@@ -96,7 +96,7 @@ pub(super) async fn await_replaced_jobs(
     client: &Client,
     plan: &Plan,
     present: &Present,
-    detach: bool,
+    (prune, detach): (bool, bool),
 ) -> Result<bool, Failure> {
     let unchanged =
         |it: Failure| Failure { message: format!("{it}\nno service of the stack was changed"), ..it };
@@ -110,14 +110,15 @@ pub(super) async fn await_replaced_jobs(
     // A job that is not declared any more may have got another name.
     let is_new =
         |it: &ServicePlan| it.spec.job.is_some() && it.change == Change::Create && is_needed(&it.name);
-    let is_renamed = |name| plan.surplus.services.contains(name) && plan.services.iter().any(is_new);
+    let are_replaced = prune || plan.services.iter().any(is_new);
     let again = plan.services.iter().filter(|job| job.change == Change::Again).map(|job| &job.name);
     let is_job = |name: &&String| present.service(name).is_some_and(|known| known.job.is_some());
+    let dropped = plan.surplus.services.iter().filter(|name| are_replaced && is_job(name));
     let mut has_waited = false;
-    for name in again.chain(plan.surplus.services.iter().filter(is_job)) {
+    for name in again.chain(dropped) {
         let is_open = |known: &Service| known.job.as_ref().is_some_and(|job| !job.is_over());
         if present.service(name).is_some_and(is_open)
-            && (is_needed(name) || is_renamed(name))
+            && is_needed(name)
             && let Some((view, index)) = if_there(wait::view(client, name.clone()).await)?
             && view.tasks.iter().any(|task| task.is_active() && task.observed.state == TaskState::Running)
         {

@@ -494,10 +494,12 @@ async fn note_as_deployed(client: &Client, stack: &Stack) -> Result<(), Failure>
 /// Notes removed services in one service of the last deployment, unless that has noted them: one
 /// that only prunes leaves no other trace, and a rollback would take back the one before it.
 async fn note_pruned(client: &Client, stack: &str, pruned: &[String]) {
+    let Some(name) = pruned.first() else { return };
     let Ok(rows) = services(client, stack).await else { return };
     let staying = rows.iter().map(|row| &row.service).filter(|it| it.job.is_none() && !it.removing);
     let Some(last) = staying.max_by_key(|service| plan::stamp(&service.spec)) else { return };
-    if let Some(name) = pruned.first().filter(|_| !last.spec.labels.contains_key(REMOVED)) {
+    let mut noted = last.spec.labels.get(REMOVED).into_iter().flat_map(|names| names.split(','));
+    if !noted.any(|noted| pruned.iter().any(|it| it == noted)) {
         // All is deployed, and one name is enough for the refusal.
         drop(set_label(client, last, REMOVED, name.clone()).await);
     }
