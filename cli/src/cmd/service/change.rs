@@ -56,6 +56,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     if made.is_none() && spec != seen.service.spec && update.file.is_none() {
         // As with `scale`, the release that is under way is somebody else's.
         expected.made = None;
+        expected.replicas = update.flags.replicas;
     }
     let target = Target { id: seen.service.id, name: seen.service.spec.name.clone(), expected };
     scale::finish(session, &client, vec![target], index, &update.wait).await
