@@ -77,7 +77,8 @@ fn no_rollback_leads_to_a_release_that_needs_what_is_gone() {
     let alone = ("web", "environment: [A=1]");
     ends(deploy(&cluster, &[("db", ""), ("web", "depends_on: [db]")], &[]), 0, "");
     ends(deploy(&cluster, &[("db", ""), alone], &[]), 0, "");
-    ends(deploy(&cluster, &[alone], &["--prune"]), 0, "was removed");
+    // By hand: a prune would be noted, and refuse the rollback by itself.
+    cluster.ctl().ok(&["service", "rm", "s_db"]).expect("removed");
     ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "s_web do without s_db, which is gone");
 }
 
