@@ -16,8 +16,8 @@ use model::{
     registry::names_contents,
     request::{ErrorCode, Request, ServiceView},
     service::{
-        CanaryPolicy, ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState,
-        RolloutStep, Service, TemplateVersion,
+        ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep,
+        Service, TemplateVersion,
     },
     task::Task,
 };
@@ -182,10 +182,10 @@ async fn stay(
         Present::Stopped(why) => Err(stopped(client, service, &why)),
         Present::Coming => {
             let (name, number) = (&service.spec.name, service.template.0);
-            let is_manual = |canary: &CanaryPolicy| canary.promotion == Promotion::Manual;
-            let is_asked = *manual || service.spec.update.canary.as_ref().is_some_and(is_manual);
+            let declared = service.spec.update.canary.as_ref();
+            let is_asked = *manual || declared.is_some_and(|canary| canary.promotion == Promotion::Manual);
             // Exit 0 would say that every replica runs it.
-            if !is_asked && service.rollout.as_ref().and_then(Rollout::holding).is_some_and(is_manual) {
+            if !is_asked && service.rollout.as_ref().is_some_and(wait::converge::waits_for_a_person) {
                 let message = format!(
                     "{name}: release {number} has this image for its canaries only, until: orchctl deploy promote {name}"
                 );
@@ -447,7 +447,7 @@ fn describe(view: &ServiceView) -> String {
             if rollout.message.is_empty() { String::new() } else { format!(": {}", rollout.message) };
         let state = event::rollout(rollout.state);
         lines.push(format!("  {state} for {}{message}", age::since(rollout.since, now)));
-        let is_manual = rollout.holding().is_some_and(|canary| canary.promotion == Promotion::Manual);
+        let is_manual = wait::converge::waits_for_a_person(rollout);
         let waits = is_manual && rollout.state == RolloutState::AwaitingPromotion;
         let deadline = rollout.deadline.filter(|at| rollout.state.is_under_way() && !waits && *at > now);
         lines.extend(deadline.map(|at| format!("  ends {} at the latest", age::until(at, now))));

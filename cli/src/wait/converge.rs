@@ -416,7 +416,8 @@ pub fn how_to_promote(service: &Service) -> String {
     format!("{name}: {canaries}; the others follow on: orchctl deploy promote {name}")
 }
 
-fn waits_for_a_person(rollout: &Rollout) -> bool {
+/// Whether its canaries hold the other replicas back until somebody promotes them.
+pub fn waits_for_a_person(rollout: &Rollout) -> bool {
     rollout.holding().is_some_and(|canary| canary.promotion == Promotion::Manual)
 }
 
