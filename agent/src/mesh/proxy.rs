@@ -78,6 +78,7 @@ pub struct Ticket {
     proxy: Arc<ProxyState>,
     service: ServiceId,
     task: TaskId,
+    port: u16,
     began: model::time::Instant,
     is_upgraded: bool,
 }
@@ -144,10 +145,12 @@ impl ProxyState {
             && !self.retiring.is_cancelled()
     }
 
-    /// Chooses a replica of a service and counts the connection or request in; the choice keeps to the newest table.
+    /// Chooses a replica of a service for its declared `port`, and counts the connection or request
+    /// in; the choice keeps to the newest table.
     pub fn choose<'a>(
         self: &Arc<Self>,
         service: &'a Service,
+        port: u16,
         tried: &[TaskId],
         preferred: Option<TaskId>,
         draw: Option<Draw>,
@@ -156,10 +159,10 @@ impl ProxyState {
         let mut tasks = service.endpoints.iter().map(|replica| replica.task);
         let draw = draw.unwrap_or_else(|| Draw::Random(self.random.next()));
         let mut balancer = self.balancer();
-        let task = balancer.choose(&mut tasks, tried, preferred, now, draw)?;
-        balancer.begin(task, now);
+        let task = balancer.choose(&mut tasks, port, tried, preferred, now, draw)?;
+        balancer.begin(task, port, now);
         let ticket =
-            Ticket { proxy: self.clone(), service: service.id, task, began: now, is_upgraded: false };
+            Ticket { proxy: self.clone(), service: service.id, task, port, began: now, is_upgraded: false };
         drop(balancer);
         Some((service.replica(task)?, ticket))
     }
@@ -230,18 +233,18 @@ impl Ticket {
 
     /// The replica has taken a connection.
     pub fn connected(&self) {
-        self.proxy.balancer().connect(self.task);
+        self.proxy.balancer().connect(self.task, self.port);
     }
 
     /// The replica answered a request with this status.
     pub fn answered(&self, status: u16) {
         let waited = self.proxy.clock.now().since(self.began);
-        self.proxy.balancer().answer(self.service, self.task, status, waited);
+        self.proxy.balancer().answer(self.service, self.task, self.port, status, waited);
     }
 
     /// The replica failed.
     pub fn fail(&self, failure: Failure) {
-        self.proxy.balancer().fail(self.task, failure, self.proxy.clock.now());
+        self.proxy.balancer().fail(self.task, self.port, failure, self.proxy.clock.now());
     }
 }
 
@@ -251,6 +254,6 @@ impl Drop for Ticket {
         if self.is_upgraded {
             balancer.set_upgraded(self.task, false);
         }
-        balancer.end(self.task);
+        balancer.end(self.task, self.port);
     }
 }

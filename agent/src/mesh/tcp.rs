@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use mesh::{
     Table,
-    balance::{Failure, HANGS_SURELY},
+    balance::{Failure, HANGS_SURELY, OTHER_PORTS},
     proxy_protocol,
     retry::MAX_TRIES,
     table::{Port, Service, Target},
@@ -66,7 +66,8 @@ pub async fn reach(
     let (mut table, mut is_outdated) = (proxy.table.load_full(), false);
     while failed < MAX_TRIES && tried.len() < MAX_REFUSALS {
         let (service, target) = find(&table)?;
-        let Some((replica, ticket)) = proxy.choose(&service, &tried, None, None) else {
+        let counted = if is_declared { target.declared } else { OTHER_PORTS };
+        let Some((replica, ticket)) = proxy.choose(&service, counted, &tried, None, None) else {
             // A replica's own node hears of an exchange before this one.
             is_outdated.then_some(())?;
             table = proxy.newer(&table, began + NEWER).await?;

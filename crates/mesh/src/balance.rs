@@ -5,6 +5,9 @@
 //! failure; after it one request is let through as a probe, and its success brings the replica back. When every replica is out,
 //! the one whose time ends soonest is tried all the same: a refusal by a replica is no worse than one of our own.
 //!
+//! Failures count for the port that they were at: a management port on which nothing listens says
+//! nothing of the application's. Ports are those of the container, as the service declares them.
+//!
 //! How long an answer takes says nothing of a replica: reports and exports take their time. One that
 //! lets a request wait is asked whether it answers at all, and until it does others are preferred.
 //!
@@ -50,6 +53,8 @@ pub const HANGS: Duration = Duration::from_millis(500);
 pub const HANGS_SURELY: Duration = Duration::from_secs(5);
 /// What a replica that has just become ready gets of a full share.
 const FIRST_SHARE: f64 = 0.05;
+/// Stands for all ports that are reached without being declared, which are too many to keep apart.
+pub const OTHER_PORTS: u16 = 0;
 
 /// How an attempt failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,22 +134,42 @@ struct Health {
     failed: u64,
     answers: [u64; 5],
     late: u64,
+    /// Since when it has been asked whether it answers at all; `None` once it has.
+    asked: Option<Instant>,
+    /// The ports that have failed since they last took a connection; as a rule none.
+    failing: Vec<Failing>,
+}
+
+/// A port of a replica that fails.
+#[derive(Debug, Default)]
+struct Failing {
+    port: u16,
     strikes: u32,
     ejections: u32,
     until: Option<Instant>,
     probing: bool,
-    /// Since when it has been asked whether it answers at all; `None` once it has.
-    asked: Option<Instant>,
     /// Since when it has taken no connection.
     unreachable: Option<Instant>,
 }
 
+impl Health {
+    fn failing(&self, port: u16) -> Option<&Failing> {
+        self.failing.iter().find(|it| it.port == port)
+    }
+
+    fn failing_mut(&mut self, port: u16) -> Option<&mut Failing> {
+        self.failing.iter_mut().find(|it| it.port == port)
+    }
+}
+
 impl Balancer {
-    /// Chooses one of `endpoints` that is not among `tried`; `preferred` (a sticky client's)
-    /// unless its answers break, or it has been silent or unreachable for [`HANGS_SURELY`].
+    /// Chooses for a `port` one of `endpoints` that is not among `tried`; `preferred` (a sticky
+    /// client's) unless its answers break, or it has been silent or unreachable for
+    /// [`HANGS_SURELY`].
     pub fn choose(
         &self,
         endpoints: &mut dyn Iterator<Item = TaskId>,
+        port: u16,
         tried: &[TaskId],
         preferred: Option<TaskId>,
         now: Instant,
@@ -156,7 +181,7 @@ impl Balancer {
         };
         let (mut good, mut silent, mut probe, mut least_bad) = (Vec::new(), Vec::new(), None, None);
         let is_just_away =
-            |health: &Health| health.unreachable.is_some_and(|at| now.since(at) < HANGS_SURELY);
+            |failing: &Failing| failing.unreachable.is_some_and(|at| now.since(at) < HANGS_SURELY);
         for task in endpoints.filter(|task| !tried.contains(task)) {
             let health = self.replicas.get(&task);
             let in_flight = health
@@ -164,9 +189,10 @@ impl Balancer {
                 .map_or(0, |health| health.in_flight.saturating_sub(health.upgraded));
             let silence = health.and_then(|health| health.asked).map(|since| now.since(since));
             let is_kept = preferred == Some(task) && silence.is_none_or(|silence| silence < HANGS_SURELY);
-            match health.and_then(|health| health.until.map(|until| (until, health.probing))) {
+            let failing = health.and_then(|health| health.failing(port));
+            match failing.and_then(|failing| failing.until.map(|until| (until, failing.probing))) {
                 None if is_kept => return Some(task),
-                Some(_) if is_kept && health.is_some_and(is_just_away) => return Some(task),
+                Some(_) if is_kept && failing.is_some_and(is_just_away) => return Some(task),
                 // Its own clients find out whether it is back: one at a time, unless it failed long
                 // ago.
                 Some((until, probing))
@@ -227,23 +253,23 @@ impl Balancer {
     }
 
     /// A connection or request goes to a replica. To be followed by one [`Balancer::end`].
-    pub fn begin(&mut self, task: TaskId, now: Instant) {
+    pub fn begin(&mut self, task: TaskId, port: u16, now: Instant) {
         let health = self.replicas.entry(task).or_default();
         health.in_flight += 1;
         health.total += 1;
-        health.probing |= health.until.is_some_and(|until| until <= now);
+        if let Some(failing) = health.failing_mut(port) {
+            failing.probing |= failing.until.is_some_and(|until| until <= now);
+        }
     }
 
     /// The replica has taken a connection, which the kernel does also for one that hangs.
-    pub fn connect(&mut self, task: TaskId) {
-        let health = self.replicas.entry(task).or_default();
-        (health.strikes, health.ejections, health.until, health.probing) = (0, 0, None, false);
-        health.unreachable = None;
+    pub fn connect(&mut self, task: TaskId, port: u16) {
+        self.replicas.entry(task).or_default().failing.retain(|it| it.port != port);
     }
 
     /// The replica has answered.
-    pub fn succeed(&mut self, task: TaskId) {
-        self.connect(task);
+    pub fn succeed(&mut self, task: TaskId, port: u16) {
+        self.connect(task, port);
         self.replicas.entry(task).or_default().asked = None;
     }
 
@@ -272,24 +298,24 @@ impl Balancer {
     }
 
     /// Whether the replica has been silent for `patience` and another one of `endpoints` would do
-    /// better.
+    /// better at the `port`.
     pub fn hangs_alone(
         &self,
         task: TaskId,
         mut endpoints: impl Iterator<Item = TaskId>,
+        port: u16,
         patience: Duration,
         now: Instant,
     ) -> bool {
-        let is_well = |task| {
-            self.replicas.get(&task).is_none_or(|health| health.asked.is_none() && health.until.is_none())
-        };
+        let is_in = |health: &Health| health.failing(port).is_none_or(|it| it.until.is_none());
+        let is_well = |task| self.replicas.get(&task).is_none_or(|it| it.asked.is_none() && is_in(it));
         self.is_silent(task, patience, now) && endpoints.any(|other| other != task && is_well(other))
     }
 
     /// The replica answered a request with this status, after so long. One that answers with an error stays in the choice: another
     /// replica would hardly do better with the same request.
-    pub fn answer(&mut self, service: ServiceId, task: TaskId, status: u16, waited: Duration) {
-        self.succeed(task);
+    pub fn answer(&mut self, service: ServiceId, task: TaskId, port: u16, status: u16, waited: Duration) {
+        self.succeed(task, port);
         let class = usize::from(status / 100).clamp(1, 5) - 1;
         self.replicas.entry(task).or_default().answers[class] += 1;
         let requests = self.services.entry(service).or_default();
@@ -306,7 +332,7 @@ impl Balancer {
     }
 
     /// The replica failed. Of many requests that fail at once only the first lengthens the exclusion.
-    pub fn fail(&mut self, task: TaskId, failure: Failure, now: Instant) {
+    pub fn fail(&mut self, task: TaskId, port: u16, failure: Failure, now: Instant) {
         let health = self.replicas.entry(task).or_default();
         health.failed += 1;
         if failure == Failure::Late {
@@ -315,12 +341,17 @@ impl Balancer {
         if matches!(failure, Failure::Late | Failure::Hung) {
             return;
         }
-        health.unreachable = (failure == Failure::Unreachable).then(|| health.unreachable.unwrap_or(now));
-        let is_out = health.until.is_some_and(|until| until > now);
-        health.strikes += 1;
+        let place = health.failing.iter().position(|it| it.port == port).unwrap_or_else(|| {
+            health.failing.push(Failing { port, ..Failing::default() });
+            health.failing.len() - 1
+        });
+        let failing = &mut health.failing[place];
+        failing.unreachable = (failure == Failure::Unreachable).then(|| failing.unreachable.unwrap_or(now));
+        let is_out = failing.until.is_some_and(|until| until > now);
+        failing.strikes += 1;
         let enough = match failure {
             Failure::Unreachable | Failure::Withdrawn => true,
-            Failure::Broken | Failure::Malformed => health.probing || health.strikes >= STRIKES,
+            Failure::Broken | Failure::Malformed => failing.probing || failing.strikes >= STRIKES,
             Failure::Late | Failure::Hung => false,
         };
         if !enough || is_out {
@@ -329,18 +360,20 @@ impl Balancer {
         let span = match failure {
             _ if planted::is(Bug::ExcludedForGood) => FOR_GOOD,
             Failure::Withdrawn => REFUSED_EJECTION,
-            _ => (FIRST_EJECTION * 2u32.pow(health.ejections.min(8))).min(LONGEST_EJECTION),
+            _ => (FIRST_EJECTION * 2u32.pow(failing.ejections.min(8))).min(LONGEST_EJECTION),
         };
-        health.ejections += u32::from(failure != Failure::Withdrawn);
-        (health.until, health.probing, health.strikes) = (Some(now + span), false, 0);
+        failing.ejections += u32::from(failure != Failure::Withdrawn);
+        (failing.until, failing.probing, failing.strikes) = (Some(now + span), false, 0);
     }
 
     /// A connection or request is over.
-    pub fn end(&mut self, task: TaskId) {
+    pub fn end(&mut self, task: TaskId, port: u16) {
         if let Some(health) = self.replicas.get_mut(&task) {
             health.in_flight = health.in_flight.saturating_sub(1);
             // A probe that ended without a verdict (its client went away) leaves room for the next one.
-            health.probing = false;
+            if let Some(failing) = health.failing_mut(port) {
+                failing.probing = false;
+            }
         }
     }
 
@@ -372,7 +405,7 @@ impl Balancer {
             failed: health.failed,
             answers: health.answers,
             late: health.late,
-            ejected: health.asked.is_some() || health.until.is_some_and(|until| until > now),
+            ejected: health.asked.is_some() || health.failing.iter().any(|it| it.until > Some(now)),
         };
         self.replicas.iter().map(one).collect()
     }
@@ -407,6 +440,7 @@ mod tests {
     use super::*;
 
     const TASKS: [TaskId; 3] = [TaskId(1), TaskId(2), TaskId(3)];
+    const PORT: u16 = 8080;
 
     fn at(millis: u64) -> Instant {
         Instant::from_millis(1_000_000 + millis)
@@ -417,7 +451,7 @@ mod tests {
     }
 
     fn choose(balancer: &Balancer, tried: &[TaskId], now: Instant, seed: u64) -> Option<TaskId> {
-        balancer.choose(&mut TASKS.into_iter(), tried, None, now, random(seed))
+        balancer.choose(&mut TASKS.into_iter(), PORT, tried, None, now, random(seed))
     }
 
     #[test]
@@ -425,27 +459,42 @@ mod tests {
         let mut balancer = Balancer::default();
         let own = Some(TaskId(2));
         for (millis, stays) in [(0, true), (1_500, true), (5_000, false)] {
-            balancer.fail(TaskId(2), Failure::Unreachable, at(millis));
-            assert_eq!(balancer.choose(&mut TASKS.into_iter(), &[], own, at(millis), 7) == own, stays);
+            balancer.fail(TaskId(2), PORT, Failure::Unreachable, at(millis));
+            assert_eq!(balancer.choose(&mut TASKS.into_iter(), PORT, &[], own, at(millis), 7) == own, stays);
             assert_ne!(choose(&balancer, &[], at(millis), 7), own);
         }
     }
 
     #[test]
+    fn a_port_on_which_nothing_listens_moves_no_client_of_another_one() {
+        let (mut balancer, own) = (Balancer::default(), Some(TaskId(2)));
+        let at_port =
+            |balancer: &Balancer, port, now| balancer.choose(&mut TASKS.into_iter(), port, &[], own, now, 7);
+        for second in 0..10 {
+            balancer.fail(TaskId(2), 9990, Failure::Unreachable, at(second * 1_000));
+            assert_eq!(at_port(&balancer, PORT, at(second * 1_000)), own);
+        }
+        balancer.succeed(TaskId(2), PORT);
+        assert_ne!(at_port(&balancer, 9990, at(9_000)), own, "nor does a good port speak for it");
+    }
+
+    #[test]
     fn an_outage_that_is_over_moves_no_sticky_client() {
         let mut balancer = Balancer::default();
-        TASKS.into_iter().for_each(|task| balancer.fail(task, Failure::Unreachable, at(0)));
+        TASKS.into_iter().for_each(|task| balancer.fail(task, PORT, Failure::Unreachable, at(0)));
         let own = Some(TaskId(2));
-        assert_eq!(balancer.choose(&mut TASKS.into_iter(), &[], own, at(60_000), 7), own);
-        balancer.begin(TaskId(2), at(5_000));
-        let beside_it = |millis| balancer.choose(&mut TASKS.into_iter(), &[], own, at(millis), 7) == own;
+        assert_eq!(balancer.choose(&mut TASKS.into_iter(), PORT, &[], own, at(60_000), 7), own);
+        balancer.begin(TaskId(2), PORT, at(5_000));
+        let beside_it =
+            |millis| balancer.choose(&mut TASKS.into_iter(), PORT, &[], own, at(millis), 7) == own;
         assert_eq!([5_000, 60_000].map(beside_it), [false, true]);
     }
 
     #[test]
     fn clients_with_the_same_cookie_move_to_all_replicas() {
         let draw = |host| Draw::of_session("orch_1=gone", [192, 0, 2, host].into());
-        let choose = |host| Balancer::default().choose(&mut TASKS.into_iter(), &[], None, at(0), draw(host));
+        let choose =
+            |host| Balancer::default().choose(&mut TASKS.into_iter(), PORT, &[], None, at(0), draw(host));
         assert_eq!((1..30).filter_map(choose).collect::<BTreeSet<_>>().len(), TASKS.len());
     }
 
@@ -454,7 +503,7 @@ mod tests {
         let mut balancer = Balancer::default();
         for seed in 0..999 {
             let task = choose(&balancer, &[], at(0), seed).unwrap();
-            balancer.begin(task, at(0));
+            balancer.begin(task, PORT, at(0));
         }
         for stats in balancer.stats(at(0)) {
             assert!((323..=343).contains(&stats.in_flight), "{stats:?}");
@@ -483,7 +532,10 @@ mod tests {
             assert!(hits.abs_diff(expected) < expected / 5 + 20, "{hits} of 3000 after {millis} ms");
         }
         balancer.welcome(&table(&[3]), at(1_000));
-        assert_eq!(balancer.choose(&mut [TaskId(3)].into_iter(), &[], None, at(1_000), 7), Some(TaskId(3)));
+        assert_eq!(
+            balancer.choose(&mut [TaskId(3)].into_iter(), PORT, &[], None, at(1_000), 7),
+            Some(TaskId(3))
+        );
         balancer.welcome(&table(&[1, 2, 3]), at(1_000));
         assert!(hits(&balancer, 1_000) > 1_000, "those that came back are colder than it is");
     }
@@ -491,7 +543,7 @@ mod tests {
     #[test]
     fn a_busy_replica_gets_less_than_idle_ones() {
         let mut balancer = Balancer::default();
-        (0..50).for_each(|_| balancer.begin(TaskId(1), at(0)));
+        (0..50).for_each(|_| balancer.begin(TaskId(1), PORT, at(0)));
         let hits = (0..300).filter(|seed| choose(&balancer, &[], at(0), *seed) == Some(TaskId(1))).count();
         assert_eq!(hits, 0);
     }
@@ -499,23 +551,23 @@ mod tests {
     #[test]
     fn a_replica_that_refuses_is_left_alone_and_probed_later() {
         let mut balancer = Balancer::default();
-        balancer.begin(TaskId(2), at(0));
-        balancer.fail(TaskId(2), Failure::Unreachable, at(0));
-        balancer.end(TaskId(2));
+        balancer.begin(TaskId(2), PORT, at(0));
+        balancer.fail(TaskId(2), PORT, Failure::Unreachable, at(0));
+        balancer.end(TaskId(2), PORT);
         assert!((0..100).all(|seed| choose(&balancer, &[], at(999), seed) != Some(TaskId(2))));
         assert_eq!(choose(&balancer, &[], at(1_000), 1), Some(TaskId(2)), "the probe");
-        balancer.begin(TaskId(2), at(1_000));
+        balancer.begin(TaskId(2), PORT, at(1_000));
         assert!((0..100).all(|seed| choose(&balancer, &[], at(1_001), seed) != Some(TaskId(2))), "one probe");
-        balancer.succeed(TaskId(2));
-        balancer.end(TaskId(2));
+        balancer.succeed(TaskId(2), PORT);
+        balancer.end(TaskId(2), PORT);
         assert!((0..100).any(|seed| choose(&balancer, &[], at(1_002), seed) == Some(TaskId(2))));
     }
 
     #[test]
     fn a_request_that_has_failed_is_no_probe_while_a_replica_is_well() {
         let mut balancer = Balancer::default();
-        balancer.fail(TaskId(1), Failure::Unreachable, at(0));
-        balancer.fail(TaskId(2), Failure::Unreachable, at(0));
+        balancer.fail(TaskId(1), PORT, Failure::Unreachable, at(0));
+        balancer.fail(TaskId(2), PORT, Failure::Unreachable, at(0));
         let after = |tried: &[TaskId]| choose(&balancer, tried, at(1_000), 7);
         assert_eq!(after(&[]), Some(TaskId(1)));
         assert_eq!(after(&[TaskId(1)]), Some(TaskId(3)));
@@ -527,10 +579,10 @@ mod tests {
         let mut balancer = Balancer::default();
         let (mut now, mut spans) = (at(0), Vec::new());
         for _ in 0..6 {
-            balancer.begin(TaskId(1), now);
-            balancer.fail(TaskId(1), Failure::Unreachable, now);
-            balancer.end(TaskId(1));
-            let until = balancer.replicas[&TaskId(1)].until.unwrap();
+            balancer.begin(TaskId(1), PORT, now);
+            balancer.fail(TaskId(1), PORT, Failure::Unreachable, now);
+            balancer.end(TaskId(1), PORT);
+            let until = balancer.replicas[&TaskId(1)].failing[0].until.unwrap();
             spans.push(until.since(now).as_secs());
             now = until;
         }
@@ -540,9 +592,9 @@ mod tests {
     #[test]
     fn many_failures_at_once_count_as_one_exclusion() {
         let mut balancer = Balancer::default();
-        (0..100).for_each(|_| balancer.fail(TaskId(1), Failure::Unreachable, at(0)));
+        (0..100).for_each(|_| balancer.fail(TaskId(1), PORT, Failure::Unreachable, at(0)));
         assert_eq!(choose(&balancer, &[TaskId(2), TaskId(3)], at(1_000), 0), Some(TaskId(1)));
-        assert_eq!(balancer.replicas[&TaskId(1)].until, Some(at(1_000)));
+        assert_eq!(balancer.replicas[&TaskId(1)].failing[0].until, Some(at(1_000)));
     }
 
     #[test]
@@ -551,23 +603,23 @@ mod tests {
         let gets_some = |balancer: &Balancer, now| {
             (0..100).any(|seed| choose(balancer, &[], now, seed) == Some(TaskId(1)))
         };
-        (0..10).for_each(|_| balancer.fail(TaskId(1), Failure::Late, at(0)));
+        (0..10).for_each(|_| balancer.fail(TaskId(1), PORT, Failure::Late, at(0)));
         assert!(gets_some(&balancer, at(0)), "slow is not dead");
         assert_eq!(balancer.stats(at(0))[0].late, 10);
 
         assert!(balancer.ask(TaskId(1), at(0)));
         assert!(!balancer.ask(TaskId(1), at(1)), "once is enough");
         assert!(!gets_some(&balancer, at(1)));
-        assert_eq!(balancer.choose(&mut [TaskId(1)].into_iter(), &[], None, at(1), 7), Some(TaskId(1)));
+        assert_eq!(balancer.choose(&mut [TaskId(1)].into_iter(), PORT, &[], None, at(1), 7), Some(TaskId(1)));
         let hangs = |balancer: &Balancer, among: &[TaskId], now| {
-            balancer.hangs_alone(TaskId(1), among.iter().copied(), HANGS, now)
+            balancer.hangs_alone(TaskId(1), among.iter().copied(), PORT, HANGS, now)
         };
         assert!(!hangs(&balancer, &TASKS, at(100)), "it has had no time to answer");
         assert!(hangs(&balancer, &TASKS, at(1_000)) && !hangs(&balancer, &[TaskId(1)], at(1_000)));
         balancer.put_off_question(TaskId(1), Duration::from_secs(30));
         assert!(!hangs(&balancer, &TASKS, at(30_000)) && hangs(&balancer, &TASKS, at(31_000)));
 
-        balancer.succeed(TaskId(1));
+        balancer.succeed(TaskId(1), PORT);
         assert!(gets_some(&balancer, at(2)) && !balancer.is_asked(TaskId(1)));
     }
 
@@ -575,7 +627,7 @@ mod tests {
     fn when_all_are_out_the_one_that_is_back_first_is_tried() {
         let mut balancer = Balancer::default();
         for (task, millis) in [(TaskId(1), 200), (TaskId(2), 100), (TaskId(3), 300)] {
-            balancer.fail(task, Failure::Unreachable, at(millis));
+            balancer.fail(task, PORT, Failure::Unreachable, at(millis));
         }
         assert_eq!(choose(&balancer, &[], at(400), 7), Some(TaskId(2)));
         assert_eq!(choose(&balancer, &[TaskId(2)], at(400), 7), Some(TaskId(1)));
@@ -585,12 +637,12 @@ mod tests {
     #[test]
     fn a_sticky_client_stays_until_its_replica_is_out() {
         let mut balancer = Balancer::default();
-        (0..50).for_each(|_| balancer.begin(TaskId(1), at(0)));
+        (0..50).for_each(|_| balancer.begin(TaskId(1), PORT, at(0)));
         let sticky = |balancer: &Balancer, seed| {
-            balancer.choose(&mut TASKS.into_iter(), &[], Some(TaskId(1)), at(0), random(seed)).unwrap()
+            balancer.choose(&mut TASKS.into_iter(), PORT, &[], Some(TaskId(1)), at(0), random(seed)).unwrap()
         };
         assert!((0..20).all(|seed| sticky(&balancer, seed) == TaskId(1)));
-        (0..STRIKES).for_each(|_| balancer.fail(TaskId(1), Failure::Broken, at(0)));
+        (0..STRIKES).for_each(|_| balancer.fail(TaskId(1), PORT, Failure::Broken, at(0)));
         assert!((0..20).all(|seed| sticky(&balancer, seed) != TaskId(1)));
     }
 
@@ -598,7 +650,8 @@ mod tests {
     fn a_sticky_client_waits_for_a_pause_of_its_replica_but_not_for_ever() {
         let mut balancer = Balancer::default();
         balancer.ask(TaskId(1), at(0));
-        let sticky = |millis| balancer.choose(&mut TASKS.into_iter(), &[], Some(TaskId(1)), at(millis), 7);
+        let sticky =
+            |millis| balancer.choose(&mut TASKS.into_iter(), PORT, &[], Some(TaskId(1)), at(millis), 7);
         assert_eq!(sticky(4_000), Some(TaskId(1)));
         assert_ne!(sticky(5_000), Some(TaskId(1)));
     }
@@ -606,10 +659,10 @@ mod tests {
     #[test]
     fn a_replica_that_left_is_forgotten_when_its_last_connection_ends() {
         let mut balancer = Balancer::default();
-        balancer.begin(TaskId(1), at(0));
+        balancer.begin(TaskId(1), PORT, at(0));
         balancer.retain(&BTreeSet::new(), &BTreeSet::new());
         assert_eq!(balancer.stats(at(0)).len(), 1);
-        balancer.end(TaskId(1));
+        balancer.end(TaskId(1), PORT);
         balancer.retain(&BTreeSet::new(), &BTreeSet::new());
         assert_eq!(balancer.stats(at(0)), []);
     }

@@ -117,7 +117,8 @@ pub enum Port {
 /// A port of a service's containers.
 #[derive(Debug, Clone)]
 pub struct Target {
-    declared: u16,
+    /// As the newest release has it.
+    pub declared: u16,
     /// Replicas of a release that listens elsewhere, sorted.
     former: Vec<(TaskId, u16)>,
 }

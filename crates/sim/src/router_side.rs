@@ -24,6 +24,8 @@ use crate::{
 const SOCKET: Time = MS;
 /// A dial that nobody answers is given up.
 const DIAL: Time = 300 * MS;
+/// A simulated replica fails at all of its ports alike, so they are counted as one.
+const TARGET: u16 = 8080;
 
 impl World {
     /// An agent says something to its mesh; the first word starts one.
@@ -140,11 +142,11 @@ impl World {
         let router = &mut host.router;
         let chosen = router.service(request.port).and_then(|service| {
             let mut tasks = service.endpoints.iter().map(|replica| replica.task);
-            let task = router.balancer.choose(&mut tasks, &request.tried, None, now, random)?;
+            let task = router.balancer.choose(&mut tasks, TARGET, &request.tried, None, now, random)?;
             service.replica(task).cloned()
         });
         let Some(replica) = chosen else { return self.checks.count("requests without a replica") };
-        router.balancer.begin(replica.task, now);
+        router.balancer.begin(replica.task, TARGET, now);
         request.task = replica.task;
         let reach = router.table.reach(&replica, host.node);
         let target = match reach {
@@ -212,8 +214,8 @@ impl World {
             Step::Ends if self.is_there(&request) => {
                 self.leave(&request);
                 let balancer = &mut self.nodes[node].router.balancer;
-                balancer.succeed(request.task);
-                balancer.end(request.task);
+                balancer.succeed(request.task, TARGET);
+                balancer.end(request.task, TARGET);
                 self.checks.count("requests answered");
                 self.answered(node, &request);
             }
@@ -236,7 +238,7 @@ impl World {
         let router = &mut self.nodes[node].router;
         let Some(service) = router.service(request.port).map(|service| service.id) else { return };
         let balancer = &mut router.balancer;
-        balancer.answer(service, request.task, 500, Duration::ZERO);
+        balancer.answer(service, request.task, TARGET, 500, Duration::ZERO);
         let seen = balancer.stats(now).into_iter().map(|stats| Seen {
             late: stats.late,
             task: stats.task,
@@ -304,8 +306,8 @@ impl World {
         let node = request.router.0;
         let now = self.router_time(node);
         let router = &mut self.nodes[node].router;
-        router.balancer.fail(request.task, failure, now);
-        router.balancer.end(request.task);
+        router.balancer.fail(request.task, TARGET, failure, now);
+        router.balancer.end(request.task, TARGET);
         request.tried.push(request.task);
         let attempt = Attempt { idempotent: true, body: Body::Kept, tries: request.tried.len() };
         let again = router

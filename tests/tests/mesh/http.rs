@@ -72,6 +72,21 @@ fn twenty_of_twenty_clients_stay_with_their_replica() {
 }
 
 #[test]
+fn a_port_on_which_nothing_listens_takes_no_replica_out_of_another_one() {
+    let (mut mesh, [port, target, dead, unused]) = (Mesh::alone(), [(); 4].map(|()| free_port()));
+    let _backends = two(target);
+    let mut both = config(http(port, target), &[1, 2]);
+    both.table.services[0].ports.push(http(dead, unused));
+    // Only the first one listens at both.
+    let _management = Backend::start(1, unused);
+    mesh.serve(&both);
+    let mut is_left_out = || get(dead, "/").status == 200 && mesh.stats(2).is_some_and(|it| it.ejected);
+    wait::until_true("it to be left out", LIMIT, &mut is_left_out).unwrap();
+    // Each round uses up the next try, as a monitor does.
+    assert!((0..40).any(|_| is_left_out() && get(port, "/").body == "task 2"));
+}
+
+#[test]
 fn a_sticky_client_moves_when_its_replica_is_gone_and_the_cookie_says_nothing() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backends = two(target);

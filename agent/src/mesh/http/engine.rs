@@ -220,7 +220,7 @@ impl Exchange<'_> {
         let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
         let draw = cookie.map(|_| Draw::of_session(&cookies, self.asked.client.ip()));
-        let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task), draw);
+        let mut tries = Tries::new(proxy, self.route, named.map(|replica| replica.task), draw);
         let mut now = self.began;
         if let Some(upload) = &mut client.upload {
             let is_http2 = self.route.settings.backend == Backend::H2c;

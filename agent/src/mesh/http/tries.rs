@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use mesh::{
     balance::{Draw, Failure},
     retry::{self, Attempt, Body},
-    table::{Replica, Service},
+    table::{HttpRoute, Replica},
 };
 use model::id::TaskId;
 
@@ -15,7 +15,7 @@ use crate::mesh::proxy::{ProxyState, Ticket};
 #[derive(Debug)]
 pub struct Tries<'a> {
     proxy: &'a Arc<ProxyState>,
-    service: &'a Service,
+    route: &'a HttpRoute,
     tried: Vec<TaskId>,
     count: usize,
     /// The first one that was sent the request and failed.
@@ -50,13 +50,13 @@ impl<'a> Tries<'a> {
     /// None so far; `preferred` is whom a sticky client was with.
     pub fn new(
         proxy: &'a Arc<ProxyState>,
-        service: &'a Service,
+        route: &'a HttpRoute,
         preferred: Option<TaskId>,
         draw: Option<Draw>,
     ) -> Self {
         Self {
             proxy,
-            service,
+            route,
             tried: Vec::new(),
             count: 0,
             sent_to: None,
@@ -74,12 +74,13 @@ impl<'a> Tries<'a> {
 
     /// Whether the present one is the [last resort](ProxyState::is_last_resort).
     pub fn is_last(&self, replica: &Replica) -> bool {
-        self.proxy.is_last_resort(self.service, replica, self.count, self.tried.len())
+        self.proxy.is_last_resort(&self.route.service, replica, self.count, self.tried.len())
     }
 
     /// Whom to ask next; `None` when all were asked.
     pub fn next(&mut self) -> Option<(&'a Replica, Ticket)> {
-        let chosen = self.proxy.choose(self.service, &self.tried, self.preferred, self.draw)?;
+        let HttpRoute { service, target, .. } = self.route;
+        let chosen = self.proxy.choose(service, target.declared, &self.tried, self.preferred, self.draw)?;
         self.count += 1;
         Some(chosen)
     }
@@ -93,7 +94,7 @@ impl<'a> Tries<'a> {
         self.failed = failed.failure;
         if !failed.has_time
             || self.is_suspect(replica, failed)
-            || !retry::may_retry(failed.failure, attempt, self.proxy.balancer().budget(self.service.id))
+            || !retry::may_retry(failed.failure, attempt, self.proxy.balancer().budget(self.route.service.id))
         {
             return false;
         }

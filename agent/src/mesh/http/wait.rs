@@ -130,7 +130,7 @@ impl<'a> Wait<'a> {
         let service = &self.route.service;
         let others = service.endpoints.iter().map(|replica| replica.task);
         let mut balancer = self.proxy.balancer();
-        balancer.hangs_alone(self.replica.task, others, patience, now)
+        balancer.hangs_alone(self.replica.task, others, self.route.target.declared, patience, now)
             && balancer.budget(service.id).has_one()
     }
 }
@@ -138,6 +138,8 @@ impl<'a> Wait<'a> {
 /// What is asked, and where.
 struct Question {
     port: u16,
+    /// That of the service, by which failures are counted.
+    declared: u16,
     bytes: Vec<u8>,
 }
 
@@ -154,7 +156,7 @@ impl Question {
             )
             .into_bytes(),
         };
-        Self { port: route.target.of(replica.task), bytes }
+        Self { port: route.target.of(replica.task), declared: route.target.declared, bytes }
     }
 }
 
@@ -165,7 +167,7 @@ async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
     loop {
         let until = Instant::now() + AGAIN;
         match timeout(patience, answers(&proxy, &replica, &question)).await {
-            Ok(Ok(())) => return proxy.balancer().succeed(replica.task),
+            Ok(Ok(())) => return proxy.balancer().succeed(replica.task, question.declared),
             // It was never asked. Unless its node is gone, it most likely finishes what it has.
             Ok(Err(Failure::Withdrawn))
                 if is_first && node_answers(&proxy, &replica, question.port).await =>
