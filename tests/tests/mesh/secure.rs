@@ -4,8 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
+use hyper::client::conn::http2::handshake;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use model::route::{HttpPort, IngressPort, PortTls};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
@@ -17,6 +18,7 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use tests::wait;
 
 use super::backend::Backend;
+use super::client::Client;
 use super::stage::{Authority, LIMIT, Mesh, config, free_port, http};
 
 /// What a client finds behind a port.
@@ -143,18 +145,40 @@ fn a_port_speaks_tls_with_the_certificate_of_the_moment() {
     assert_eq!(ask(&authority, port, &[]).unwrap().certificate, der(&third.0));
 }
 
-#[test]
-fn a_connection_from_before_a_port_had_tls_carries_no_more_requests() {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_from_before_a_port_had_tls_carries_no_more_requests() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backend = Backend::start(1, target);
     mesh.serve(&config(http(port, target), &[1]));
-    let mut kept = super::client::Client::connect(port).unwrap();
-    assert_eq!(kept.ask("GET", "/", "", "").unwrap().status, 200);
+    let mut first = Client::connect(port).unwrap();
+    let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let (mut second, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let mut statuses = async || {
+        let request = http::Request::get("http://a/").body(String::new()).unwrap();
+        let of_second = second.send_request(request).await.unwrap().status().as_u16();
+        [first.ask("GET", "/", "", "").unwrap().status, of_second]
+    };
+    assert_eq!(statuses().await, [200, 200]);
     let tls = Some(write(mesh.dir.path(), &Authority::found().host(1)));
     let settings = HttpPort { tls, ..HttpPort::default() };
     mesh.serve(&config(IngressPort { http: Some(settings), ..http(port, target) }, &[1]));
-    assert_eq!(kept.ask("GET", "/", "", "").unwrap().status, 400);
-    assert!(kept.is_closed(Duration::from_secs(30)));
+    assert_eq!(statuses().await, [400, 400]);
+    assert!(tokio::time::timeout(LIMIT, connection).await.is_ok(), "that of HTTP/2 has ended");
+    assert!(first.is_closed(LIMIT));
+}
+
+#[test]
+fn a_plain_request_to_a_port_with_tls_is_told_so() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    let tls = Some(write(mesh.dir.path(), &Authority::found().host(1)));
+    let settings = HttpPort { tls, ..HttpPort::default() };
+    mesh.serve(&config(IngressPort { http: Some(settings), ..http(port, target) }, &[1]));
+    let mut client = Client::connect(port).unwrap();
+    let answer = client.ask("POST", "/", "", "a=1").unwrap();
+    assert_eq!((answer.status, answer.body.trim()), (400, "this port takes only HTTPS"));
+    assert!(client.is_closed(LIMIT));
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub fn to_https(host: &str, port: u16, target: &str) -> Reply {
 pub enum Unrouted {
     /// Its port was published a moment ago.
     Port,
-    /// Its port has got TLS since the connection began.
+    /// Its port has TLS, perhaps only since the connection began.
     Plain,
     /// No service has its host and path.
     Request,
@@ -66,7 +66,7 @@ impl Unrouted {
     pub fn refusal(self) -> Reply {
         match self {
             Self::Port => refuse(StatusCode::SERVICE_UNAVAILABLE, "this port has no HTTP routes any more\n"),
-            Self::Plain => refuse(StatusCode::BAD_REQUEST, "this port takes only HTTPS by now\n"),
+            Self::Plain => refuse(StatusCode::BAD_REQUEST, "this port takes only HTTPS\n"),
             Self::Request => refuse(StatusCode::NOT_FOUND, NO_SERVICE),
             Self::NoReplica => refuse(StatusCode::SERVICE_UNAVAILABLE, "no replica is ready\n"),
         }

@@ -5,7 +5,7 @@ use std::{io::Cursor, time::Duration};
 use tokio::{
     io::{AsyncReadExt, join},
     net::TcpStream,
-    time::timeout,
+    time::{Instant, timeout_at},
 };
 
 use super::{
@@ -27,9 +27,15 @@ pub async fn serve(arrival: Arrival, mut socket: TcpStream) {
     Box::pin(http2::client::serve(arrival, whole)).await;
 }
 
-/// Serves a connection that begins with a handshake.
+/// Serves a connection that begins with a handshake. A plain request is told that it needs one.
 pub async fn serve_tls(arrival: Arrival, acceptor: Acceptor, socket: TcpStream) {
-    let Ok(Ok(mut stream)) = timeout(HANDSHAKE, Box::pin(acceptor.accept(socket))).await else { return };
+    let (until, mut first) = (Instant::now() + HANDSHAKE, [0]);
+    let Ok(Ok(1)) = timeout_at(until, socket.peek(&mut first)).await else { return };
+    // A method begins with a capital, and no record of TLS does.
+    if first[0].is_ascii_uppercase() {
+        return Box::pin(serve(Arrival { secure: false, ..arrival }, socket)).await;
+    }
+    let Ok(Ok(mut stream)) = timeout_at(until, Box::pin(acceptor.accept(socket))).await else { return };
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
     if is_http2 {
         Box::pin(http2::client::serve(arrival, stream)).await;
