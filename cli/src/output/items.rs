@@ -39,10 +39,11 @@ pub fn item(view: &ItemView) -> String {
     lines.push(format!("  created   {}", age::date(view.created)));
     let mut table = Table::new(["VERSION", "SIZE", "SET", "BY", "MOUNTED BY", "KEPT FOR A WAY BACK OF"]);
     for version in &view.versions {
-        let ItemVersionView { number, size, by, at, mounted_by, kept_for, still_used_by } = version;
+        let ItemVersionView { number, size, by, at, mounted_by, kept_for, still_used_by, same_as_newest } =
+            version;
         let still = still_used_by.iter().map(|name| format!("{name} (old replicas)"));
         table.row([
-            number.to_string(),
+            format!("{number}{}", if *same_as_newest { " (as the newest)" } else { "" }),
             size.to_string(),
             age::date(*at),
             by.to_string(),

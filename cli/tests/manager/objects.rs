@@ -180,6 +180,7 @@ pub fn with_new_secret(service: &mut Service) -> ItemView {
         mounted_by,
         kept_for: Vec::new(),
         still_used_by: Vec::new(),
+        same_as_newest: false,
     };
     let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
     ItemView { spec, versions: vec![newest], created: at, updated: at, value: None }

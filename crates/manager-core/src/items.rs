@@ -1,6 +1,7 @@
 //! Secrets and configs: sealed before they enter the log, pinned in the declarations that mount them, shown without their values.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -382,7 +383,11 @@ impl Manager {
     }
 
     fn item_view(&self, item: &Item, users: &BTreeMap<(&str, u64), Users>) -> ItemView {
+        let (newest, value) = (item.newest(), |number| self.unseal(item, number).ok());
+        let present = LazyCell::new(|| value(newest.number));
         let versions = item.versions.iter().map(|version| {
+            let same_as_newest = (version.number < newest.number && version.size == newest.size)
+                && value(version.number).is_some_and(|own| Some(own) == *present);
             let Users { mounted_by, kept_for, still_used_by } =
                 users.get(&(&item.spec.name, version.number)).cloned().unwrap_or_default();
             ItemVersionView {
@@ -393,6 +398,7 @@ impl Manager {
                 mounted_by,
                 kept_for,
                 still_used_by,
+                same_as_newest,
             }
         });
         ItemView {

@@ -51,3 +51,28 @@ services:
     ends(run("old", "replicas: 0"), 0, "");
     ends(run("new", "mode: global"), 2, "runs of cron s-dump get the new value of config s_c; that is not");
 }
+
+#[test]
+fn files_that_return_to_the_value_that_a_service_has_make_no_release() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let run = |value: &str, web: &str| {
+        let text = format!(
+            "configs: {{ c: {{ content: {value} }} }}
+services:
+  web: {{ image: 'app:1', deploy: {{ {web} }} }}
+  db: {{ image: 'app:1', configs: [c], deploy: {{ replicas: 0 }} }}"
+        );
+        ctl.say_to(&["stack", "deploy", "-c", "-", "s"], &text)
+    };
+    let release =
+        || ctl.json(&["service", "inspect", "s_db"]).expect("there")[0]["service"]["template"].clone();
+    ends(run("old", "replicas: 0"), 0, "");
+    ends(run("new", "mode: global"), 2, "stays replicated or global");
+    let said = run("old", "replicas: 0");
+    assert!(said.code == 0 && !said.err.contains("keeps version"), "{said:?}");
+    assert_eq!(release(), 1);
+    ends(ctl.say(&["config", "inspect", "s_c"]), 0, "1 (as the newest)");
+    ends(run("new", "replicas: 0"), 0, "");
+    assert_eq!(release(), 2, "a value of the same size is another one all the same");
+}

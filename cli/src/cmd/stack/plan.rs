@@ -158,12 +158,16 @@ impl Surplus {
         self.services.retain(|name| agree(both.map(|it| it.service(name).map(|service| service.id))));
         self.crons.retain(|name| agree(both.map(|it| it.crons.iter().find(|cron| cron.name == *name))));
         self.networks.retain(|name| agree(both.map(|it| it.networks.iter().find(|net| net.name == *name))));
-        self.items.retain(|(kind, name)| {
-            let is_it = |item: &&ItemView| item.spec.kind == *kind && item.spec.name == *name;
-            agree(both.map(|it| it.items.iter().find(is_it).map(|item| item.updated)))
-        });
+        self.items.retain(|(kind, name)| agree(both.map(|it| it.item(*kind, name).map(|item| item.updated))));
         all.into_iter().filter(|name| self.names().all(|left| left != *name)).collect()
     }
+}
+
+/// The number of the newest version, if a mount has an older one with another value.
+fn newer(item: &ItemView, mount: &FileMount) -> Option<u64> {
+    let own = mount.version?;
+    let is_same = item.versions.iter().any(|version| version.number == own && version.same_as_newest);
+    Some(item.versions.last()?.number).filter(|newest| *newest != own && !is_same)
 }
 
 fn agree<T: PartialEq>([one, other]: [T; 2]) -> bool {
@@ -173,8 +177,11 @@ fn agree<T: PartialEq>([one, other]: [T; 2]) -> bool {
 impl Present {
     /// The number of the newest version of a secret or config.
     pub fn newest(&self, kind: ItemKind, name: &str) -> Option<u64> {
-        let item = self.items.iter().find(|item| (item.spec.kind, &*item.spec.name) == (kind, name))?;
-        Some(item.versions.last()?.number)
+        Some(self.item(kind, name)?.versions.last()?.number)
+    }
+
+    fn item(&self, kind: ItemKind, name: &str) -> Option<&ItemView> {
+        self.items.iter().find(|item| (item.spec.kind, &*item.spec.name) == (kind, name))
     }
 
     /// The [`stamp`] of the last deployment, if that was to change a cron and has not come so far,
@@ -194,8 +201,7 @@ impl Present {
 
     /// Whether a secret or config of this name is there, and not the stack's.
     pub fn is_foreign(&self, stack: &str, file: &StackFile) -> bool {
-        let is_it = |item: &&ItemView| (item.spec.kind, &item.spec.name) == (file.kind, &file.name);
-        self.items.iter().find(is_it).is_some_and(|item| !is_of(stack, &item.spec.labels))
+        self.item(file.kind, &file.name).is_some_and(|item| !is_of(stack, &item.spec.labels))
     }
 
     /// Says in the words of the files why a new value was refused.
@@ -308,9 +314,9 @@ impl Present {
         let left_out = stack.left_out.iter().filter_map(|name| Some(&*self.service(name)?.spec));
         let mut warnings = Vec::new();
         for spec in plan.services.iter().map(|it| &it.spec).chain(left_out).filter(|it| it.job.is_none()) {
-            for (kind, FileMount { name, version, .. }) in spec.template.container.files() {
+            for (kind, mount @ FileMount { name, version, .. }) in spec.template.container.files() {
                 if let Some((own, newest)) =
-                    version.zip(self.newest(kind, name)).filter(|(own, new)| own < new)
+                    version.zip(self.item(kind, name).and_then(|it| newer(it, mount)))
                 {
                     warnings.push(format!(
                         "service {} keeps version {own} of {kind} {name}, whose newest is {newest}; orchctl {kind} \
@@ -390,9 +396,7 @@ impl Plan {
     /// Compares. `now`: seconds since 1970.
     pub fn new(stack: &Stack, present: &Present, now: u64) -> Self {
         let is_new = |network: &&NetworkSpec| present.networks.iter().all(|known| known.name != network.name);
-        let known = |file: &StackFile| {
-            present.items.iter().any(|item| (item.spec.kind, &item.spec.name) == (file.kind, &file.name))
-        };
+        let known = |file: &StackFile| present.item(file.kind, &file.name).is_some();
         // Two deployments within a second, or by a clock that is behind, still have their order.
         let specs = present.services.iter().flat_map(|service| {
             let released = service.releases.iter().map(|release| &release.spec);
@@ -401,9 +405,9 @@ impl Plan {
         let specs = specs.chain(present.crons.iter().map(|cron| &cron.job));
         let now = specs.filter_map(|spec| stamp(spec)).map(|last| last.saturating_add(1)).fold(now, u64::max);
         // What the files have now is the newest version; what is external stays as it is mounted.
-        let newest = |kind: ItemKind, name: &str| {
+        let own_item = |kind: ItemKind, name: &str| {
             let file = stack.files.iter().find(|file| (file.kind, &*file.name) == (kind, name))?;
-            present.newest(kind, &file.name)
+            present.item(kind, &file.name)
         };
         // A migration runs again with the application whose image it has.
         let is_outdated = |spec: &ServiceSpec| {
@@ -416,7 +420,7 @@ impl Plan {
         let services = services.map(|spec| {
             let known = present.service(&spec.name);
             let whole = in_default_network(&spec, known.map(|known| &*known.spec), present);
-            let mut plan = service(&whole, known, is_outdated(&spec), newest, now);
+            let mut plan = service(&whole, known, is_outdated(&spec), own_item, now);
             // To name it would take a share.
             plan.spec.template.container.networks = spec.template.container.networks;
             plan
@@ -532,12 +536,12 @@ fn surplus(stack: &Stack, present: &Present) -> Surplus {
     }
 }
 
-/// `newest`: the version of a secret or config that it is to mount, where the stack says so.
-fn service(
+/// `own_item`: a secret or config, if the stack declares its value.
+fn service<'p>(
     wanted: &ServiceSpec,
     present: Option<&Service>,
     is_outdated: bool,
-    newest: impl Fn(ItemKind, &str) -> Option<u64>,
+    own_item: impl Fn(ItemKind, &str) -> Option<&'p ItemView>,
     now: u64,
 ) -> ServicePlan {
     let name = wanted.name.clone();
@@ -571,21 +575,16 @@ fn service(
             after: Some("running".into()),
         });
     }
+    let newer = |kind, mount: &FileMount| newer(own_item(kind, &mount.name)?, mount);
     // A job runs again for another config, which may be its script, but not for a new password
     // alone.
-    let is_new_config = |mount: &FileMount| {
-        mount.version.zip(newest(ItemKind::Config, &mount.name)).is_some_and(|(old, new)| old != new)
-    };
+    let is_new_config = |mount: &FileMount| newer(ItemKind::Config, mount).is_some();
     if present.job.is_none()
         || !fields.is_empty()
         || spec.template.container.configs.iter().any(is_new_config)
     {
         for (kind, mount) in spec.template.container.files_mut() {
-            let Some((old, new)) =
-                mount.version.zip(newest(kind, &mount.name)).filter(|(old, new)| old != new)
-            else {
-                continue;
-            };
+            let Some((old, new)) = mount.version.zip(newer(kind, mount)) else { continue };
             mount.version = Some(new);
             let path = format!("version of {kind} {}", mount.name);
             fields.push(Field { path, before: Some(old.into()), after: Some(new.into()) });
@@ -598,6 +597,7 @@ fn service(
     };
     if change == Change::Again {
         // What is new gets the newest values, also of what is external.
+        let newest = |kind, name: &str| Some(own_item(kind, name)?.versions.last()?.number);
         let mounts = spec.template.container.files_mut();
         mounts.for_each(|(kind, mount)| mount.version = newest(kind, &mount.name));
     }

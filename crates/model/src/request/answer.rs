@@ -657,6 +657,9 @@ pub struct ItemVersionView {
     /// Those of them with a replica that has not been replaced yet, or stands by.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub still_used_by: Vec<String>,
+    /// An older version with the value of the newest, as after a change that was taken back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub same_as_newest: bool,
 }
 
 /// The data keys as they are shown.
