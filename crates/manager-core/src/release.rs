@@ -12,7 +12,7 @@ use model::{
     request::{ApiError, ErrorCode},
     route::{IngressPort, changed_target},
     service::{
-        Failover, Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec,
+        Failover, FailureAction, Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec,
         TemplateVersion, UpdateOrder,
     },
     stack::NAMESPACE,
@@ -160,6 +160,7 @@ impl Manager {
             )
         };
         let why = two_writers.or_else(|| self.outdated_since(service, to)).or_else(closed);
+        let why = why.or_else(|| self.without_node(service, to));
         if let Some(why) = why.filter(|_| !goes_on) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
@@ -172,6 +173,25 @@ impl Manager {
             id,
             to,
             note: ReleaseNote { skips_unfinished: false, paused_for, ..note },
+        })
+    }
+
+    /// That a way back would stop replicas and have no node for its own, as after a label was
+    /// renamed.
+    fn without_node(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
+        let (store, back) = (&self.store, self.store.way_back(service.id, to)?);
+        let has_node = |spec: &ServiceSpec| store.nodes().any(|node| spec.template.placement.admits(node));
+        let runs =
+            || store.replicas_of_service(service.id).any(|task| task.is_active() && task.node.is_some());
+        // That is how a release says that it is to run nowhere.
+        let is_meant = back.update.failure_action == FailureAction::Continue;
+        (!is_meant && !has_node(&back) && has_node(&service.spec) && runs()).then(|| {
+            let all = Vec::from_iter(back.template.placement.constraints.iter().map(ToString::to_string));
+            format!(
+                "no node meets the constraints of that release any more ({}): label one first, or declare what is to \
+                 come back with orchctl service update",
+                all.join(", ")
+            )
         })
     }
 

@@ -179,9 +179,10 @@ fn prolonged(rollout: &Rollout, known: ClusterTime, deadline: ClusterTime) -> Op
 }
 
 /// A release that fits on no node, however empty, would stop a global service and be done, or stop
-/// a replica for a successor that never comes.
+/// a replica for a successor that never comes. So would a way back, once labels have changed.
 pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
-    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
+    let replaces = |it: &&Rollout| matches!(it.state, RolloutState::Updating | RolloutState::RollingBack);
+    let rollout = service.rollout.as_ref().filter(replaces)?;
     let (store, template, is_global) =
         (pass.store, &service.spec.template, service.spec.mode == Mode::Global);
     // One that is down may be a workstation that is off for the night.
@@ -199,6 +200,7 @@ pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
     is_lost.then(|| {
         let why = match store.nodes().find(admits) {
             Some(_) => "it reserves more memory or CPU than any node has that meets its constraints",
+            None if is_global && rollout.state == RolloutState::RollingBack => "no active node meets its constraints",
             None if is_global => "no active node meets its constraints; to stop it everywhere add --update-failure-action continue",
             None => "no node meets its constraints",
         };

@@ -296,3 +296,29 @@ fn what_was_declared_before_goes_on_gets_images_and_is_listed() {
     };
     assert_eq!(verdicts, []);
 }
+
+#[test]
+fn a_rollback_to_constraints_that_no_node_meets_any_more_is_refused() {
+    let mut world = World::new(100);
+    let node = world.join_node();
+    world.connect(node, None);
+    let label = |key: &str, value: &str| {
+        let change = NodeChange { set_labels: vec![(key.into(), value.into())], ..NodeChange::default() };
+        Request::UpdateNode { node: node.to_string(), change }
+    };
+    let only_on = |key: &str| {
+        let mut spec = ServiceSpec { mode: model::service::Mode::Global, ..spec("scan", 1) };
+        spec.template.placement.constraints.push(format!("node.labels.{key}==yes").parse().expect("one"));
+        spec.into()
+    };
+    world.admin(label("new", "yes"));
+    world.admin(Request::CreateService(only_on("old")));
+    let expected = world.store(ONE).resolve_service("scan").expect("there").generation;
+    world.admin(Request::UpdateService { service: "scan".into(), expected, spec: only_on("new") });
+    world.until("its replica", |world| world.store(ONE).tasks_on_node(node).next().is_some());
+    let back = Request::RollbackService("scan".into());
+    let error = world.insist(admin(), back.clone()).expect_err("it would run nowhere");
+    assert!(error.message.contains("any more (node.labels.old==yes)"), "{error}");
+    world.admin(label("old", "yes"));
+    world.admin(back);
+}
