@@ -24,6 +24,7 @@ use model::{
 
 use super::{
     Session, freeze, logs,
+    scale::warn_of_skipped,
     service::{keeps_migrations, warn_of_way_back},
 };
 use crate::{
@@ -169,6 +170,7 @@ async fn stay(
             let is_whole = view.wanted.is_none_or(|all| moved(&view).1 >= all as usize);
             if flags.detach || (is_whole && !has_failed && !wait::converge::is_between_crashes(&view)) {
                 wait::converge::unpinned(&view).into_iter().for_each(output::warn);
+                warn_of_skipped(&view);
                 return Ok(finished(session, flags, service, "already"));
             }
             // A deployment that is repeated has arrived no more than the first.
@@ -285,6 +287,7 @@ async fn follow(
     match waited {
         Ok(views) => {
             let view = views.first().ok_or_else(unexpected)?;
+            warn_of_skipped(view);
             let waits =
                 view.service.rollout.as_ref().is_some_and(|r| r.state == RolloutState::AwaitingPromotion);
             Ok(finished(session, flags, &view.service, if waits { "awaiting-promotion" } else { "done" }))

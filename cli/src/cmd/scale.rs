@@ -99,15 +99,7 @@ pub async fn finish(
         wait::warn_of_closed_ports(client, &view.service).await;
     }
     for view in &views {
-        let done = view.service.rollout.as_ref().filter(|rollout| {
-            rollout.state == RolloutState::Done
-                || (rollout.state == RolloutState::RolledBack && rollout.message.contains(SKIPPED))
-        });
-        let is_behind =
-            view.tasks.iter().any(|task| task.is_active() && !view.service.is_current(task.template));
-        if let Some(rollout) = done.filter(|rollout| is_behind && !rollout.message.is_empty()) {
-            output::warn(format!("{}: {}", view.service.spec.name, rollout.message));
-        }
+        warn_of_skipped(view);
         if awaits_a_person(&view.service) {
             output::note(how_to_promote(&view.service));
         }
@@ -122,6 +114,18 @@ pub async fn finish(
         json::print(&serde_json::json!({ "index": index, "state": state, "services": services }));
     }
     Ok(Code::DONE)
+}
+
+/// Warns if a release is over, and some replicas do not have it.
+pub fn warn_of_skipped(view: &ServiceView) {
+    let done = view.service.rollout.as_ref().filter(|rollout| {
+        rollout.state == RolloutState::Done
+            || (rollout.state == RolloutState::RolledBack && rollout.message.contains(SKIPPED))
+    });
+    let is_behind = view.tasks.iter().any(|task| task.is_active() && !view.service.is_current(task.template));
+    if let Some(rollout) = done.filter(|rollout| is_behind && !rollout.message.is_empty()) {
+        output::warn(format!("{}: {}", view.service.spec.name, rollout.message));
+    }
 }
 
 fn detached(session: &Session, targets: &[Target], index: u64, quiet: bool) -> Code {

@@ -4,6 +4,7 @@
 use std::process::Stdio;
 
 use tests::cluster::{Cluster, Plan};
+use tests::image::{MIMIC_1, MIMIC_2};
 
 const NETWORKS: &str =
     "kind: network\nname: one\n---\nkind: network\nname: two\n---\nkind: network\nname: six\n";
@@ -48,4 +49,16 @@ fn trouble_is_not_taken_for_a_result() {
     assert_eq!(ctl.say(&["events", "--timeout", "1s"]).code, 1);
     let ended = cluster.ask("its end", super::PATIENCE, || reads.try_wait().expect("a child"));
     assert_eq!(ended.expect("it ends").code(), Some(7));
+}
+
+#[test]
+fn deployment_names_the_replicas_that_it_has_skipped_also_when_it_is_repeated() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let ctl = cluster.ctl();
+    ctl.ok(&["service", "create", "--name", "scan", "--mode", "global", MIMIC_1]).expect("created");
+    ctl.ok(&["node", "pause", cluster.node(0).name()]).expect("paused");
+    for _ in 0..2 {
+        let said = ctl.say(&["deploy", "scan", "--image", MIMIC_2]);
+        assert!(said.code == 0 && said.err.contains("scan: 1 skipped"), "{said:?}");
+    }
 }
