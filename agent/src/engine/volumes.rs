@@ -194,12 +194,26 @@ impl Engine {
     /// # Errors
     /// The engine cannot be asked; in words.
     pub async fn users_of_volume(&self, name: &str) -> Result<Vec<String>, String> {
+        Ok(self.running_with(name).await?.into_iter().filter_map(|container| container.id).collect())
+    }
+
+    /// The names of those of them that no agent has made.
+    ///
+    /// # Errors
+    /// The engine cannot be asked; in words.
+    pub async fn foreign_users_of_volume(&self, name: &str) -> Result<Vec<String>, String> {
+        let is_foreign = |it: &ContainerSummary| it.labels.as_ref().is_none_or(|all| !all.contains_key(NODE));
+        let names =
+            self.running_with(name).await?.into_iter().filter(is_foreign).filter_map(|it| it.names?.pop());
+        Ok(names.map(|name| name.trim_start_matches('/').to_owned()).collect())
+    }
+
+    async fn running_with(&self, name: &str) -> Result<Vec<ContainerSummary>, String> {
         let failed = |error| sorted(Doing::Use, &error).message;
         let client = self.client().await.map_err(failed)?;
         let filters = HashMap::from([("volume", vec![name])]);
         let options = ListContainersOptionsBuilder::new().filters(&filters).build();
-        let running = client.list_containers(Some(options)).await.map_err(failed)?;
-        Ok(running.into_iter().filter_map(|container| container.id).collect())
+        client.list_containers(Some(options)).await.map_err(failed)
     }
 
     /// Restarts the containers that run with a volume, also those that are just starting. Returns

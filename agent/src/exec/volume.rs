@@ -121,7 +121,7 @@ pub async fn sync(directory: &Path) -> Result<(), String> {
 pub async fn is_unused(engine: &Engine, name: &str) -> Result<(), String> {
     match engine.users_of_volume(name).await?.len() {
         0 => Ok(()),
-        users => Err(format!("volume {name} is in use on this node by {users} running")),
+        users => Err(format!("volume {name} is in use on this node by {users} running containers")),
     }
 }
 
@@ -130,7 +130,7 @@ pub async fn is_free(engine: &Engine, name: &str) -> Result<(), String> {
     let why = match (with_files(engine, name).await?, engine.users_of_volume(name).await?.len()) {
         (None, 0) => return Ok(()),
         (_, 0) => "has data".to_owned(),
-        (_, users) => format!("is in use by {users} running"),
+        (_, users) => format!("is in use by {users} running containers"),
     };
     Err(format!("volume {name} {why} on this node, and nothing was changed; --confirm {name} replaces it"))
 }

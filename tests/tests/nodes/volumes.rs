@@ -382,6 +382,15 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     let other = names.into_iter().find(|name| *name != first).expect("another node");
     // The killed agent's restic may have left a lock, which only its own node knows to be stale.
     site.ok(&["volume", "snapshots", "rows"]);
+    let engine = site.cluster.nodes().iter().find(|node| node.name() == first).expect("its home").engine();
+    let by_hand =
+        ["run", "-d", "--name", "look", "--network", "none", "-v", "rows:/data:ro", SHELL, "sleep", "600"];
+    engine.docker(&by_hand).expect("somebody looks at the files");
+    let before = site.ok(&["exec", "db", "hostname"]);
+    let refused = ctl.say(&["volume", "move", "rows", "--to", other]);
+    assert!(refused.code != 0 && refused.err.contains("container look runs with"), "{refused:?}");
+    assert_eq!(site.ok(&["exec", "db", "hostname"]), before, "it was not stopped for nothing");
+    engine.docker(&["rm", "-f", "look"]).expect("removed");
     site.ok(&["volume", "move", "rows", "--to", other]);
     assert!(site.wait_rows(least) >= least && home(&site) == other);
     let listed = site.ok(&["volume", "ls"]);

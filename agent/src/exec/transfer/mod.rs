@@ -37,6 +37,12 @@ pub async fn send(
 ) -> Result<(), Cut> {
     let directory = engine.volume_directory(name).await?;
     let directory = directory.ok_or_else(|| format!("this node has no volume {name}"))?;
+    // Nobody would stop it for the last pass, and the services would have stopped for nothing.
+    if let Some(other) = engine.foreign_users_of_volume(name).await?.first() {
+        return Err(
+            format!("container {other} runs with volume {name} and is of no service: stop it first").into()
+        );
+    }
     let unused = volume::is_unused(engine, name).await;
     let is_unused = unused.is_ok();
     if last {
