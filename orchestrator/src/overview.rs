@@ -2,7 +2,11 @@
 //! short enough to be asked for after each event. It holds no declarations, so that it can be shown
 //! to whoever passes by.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures_util::future::join_all;
 use model::{
@@ -183,6 +187,11 @@ impl Seen {
         if kind == "node" && self.is_down(name, NodeClass::Workstation) && !self.nodes.iter().any(is_up) {
             return None;
         }
+        let is_stopping = row.is_some_and(|ServiceRow { service, .. }| {
+            let container = &service.spec.template.container;
+            service.removing
+                && self.status.time < service.updated + container.drain() + container.stop_grace()
+        });
         // What stands in its way says more than how far the rollout has come.
         let first = reasons.iter().find(|reason| !moves(reason)).or_else(|| reasons.first())?;
         let slot = first.what.rsplit_once(" slot ").map(|(_, slot)| slot);
@@ -218,8 +227,16 @@ impl Seen {
             restarts: restarts.unwrap_or_default(),
             logs: slot.map(|slot| format!("{own}.{slot}")),
             reasons: reasons.iter().copied().cloned().collect(),
-            frozen: may_be_frozen && self.is_frozen(own_kind, own, tasks.of(own)),
+            used_by: if kind == "volume" { self.users_of(name) } else { Vec::new() },
+            frozen: is_stopping || (may_be_frozen && self.is_frozen(own_kind, own, tasks.of(own))),
         })
+    }
+
+    fn users_of(&self, volume: &str) -> Vec<String> {
+        let services = self.rows.iter().map(|row| &row.service);
+        let users = services.filter(|it| it.spec.template.container.volumes().any(|own| own == volume));
+        let names = users.map(|it| if is_run(it) { cron_of_run(&it.spec.name) } else { &it.spec.name });
+        BTreeSet::from_iter(names).into_iter().map(str::to_owned).collect()
     }
 
     fn is_down(&self, name: &str, class: NodeClass) -> bool {

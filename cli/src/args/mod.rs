@@ -475,7 +475,7 @@ pub struct Scale {
 /// `check`
 #[derive(Debug, Args)]
 pub struct Check {
-    /// Only about this service; or a kind and a name, such as `cron dump`, `node n1` or `manager m1`
+    /// Only about this service; or a kind and a name, such as `cron dump`, `volume rows`, `node n1` or `manager m1`
     #[arg(num_args = 0..=2, value_names = ["SERVICE"])]
     pub of: Vec<String>,
 }

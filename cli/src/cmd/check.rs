@@ -3,7 +3,11 @@
 use std::{cmp::Reverse, time::Duration};
 
 use http::Method;
-use model::request::Waiting;
+use model::{
+    cluster::ObjectKind,
+    request::{Request, Waiting},
+    volume::Volume,
+};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
@@ -70,6 +74,8 @@ struct Problem {
     summary: String,
     #[serde(default)]
     reasons: Vec<Waiting>,
+    #[serde(default)]
+    used_by: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -140,10 +146,17 @@ async fn look(session: &Session, of: &[String], limit: Duration) -> Result<Repor
     match of {
         [] => Ok(seen.all()),
         [service] => seen.one("service", service),
-        // The overview has crons only among its problems.
+        // The overview has crons and volumes only among its problems.
         [kind, name, ..] if kind == "cron" && !seen.cut_off => {
             let crons = super::cron::crons(&client).await?;
-            let is_there = crons.iter().any(|cron| cron.spec.name == *name);
+            let cron = crons.iter().find(|cron| cron.spec.name == *name).ok_or_else(|| absent(kind, name))?;
+            let report = seen.one(kind, name)?;
+            let is_idle = cron.spec.suspended && report.state == State::Ok;
+            Ok(if is_idle { Report { message: format!("{name}: is suspended"), ..report } } else { report })
+        }
+        [kind, name, ..] if kind == "volume" && !seen.cut_off => {
+            let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
+            let is_there = volumes.iter().any(|volume| volume.spec.name == *name);
             if is_there { seen.one(kind, name) } else { Err(absent(kind, name)) }
         }
         [kind, name, ..] => seen.one(kind, name),
@@ -194,9 +207,17 @@ impl Overview {
                 (!manager.reachable, state.to_owned(), Vec::new())
             }
             "cron" => (false, "no run has failed since the last complete one".to_owned(), Vec::new()),
-            _ => return Err(Failure::invalid(format!("{kind}: write service, cron, node or manager"))),
+            "volume" => (false, "nothing is overdue or lost".to_owned(), Vec::new()),
+            _ => {
+                return Err(Failure::invalid(format!(
+                    "{kind}: write service, cron, volume, node or manager"
+                )));
+            }
         };
-        let problem = self.problems.iter().find(|problem| problem.kind == kind && problem.name == name);
+        let own = self.problems.iter().find(|problem| problem.kind == kind && problem.name == name);
+        let is_of_its_data =
+            |it: &&Problem| matches!(kind, "service" | "cron") && it.used_by.iter().any(|user| user == name);
+        let problem = own.or_else(|| self.problems.iter().find(is_of_its_data).filter(|_| !is_away));
         // For the whole it is one of many; who asks for it by name misses all of it.
         let (state, message) = match problem {
             _ if self.cut_off && kind == "manager" && is_away => (
@@ -311,6 +332,13 @@ mod tests {
         let state = |kind, name| seen.one(kind, name).map(|report| report.state).map_err(|error| error.code);
         assert_eq!(state("service", "web"), Ok(State::Critical));
         assert_eq!(state("service", "db"), Ok(State::Ok));
+        let late =
+            json!([{ "level": "waits", "kind": "volume", "name": "rows", "summary": "", "used_by": ["db"] }]);
+        let of_data = |kind, name| overview(&late, false).one(kind, name).map(|report| report.state);
+        assert_eq!(
+            [of_data("service", "db"), of_data("volume", "rows")],
+            [Ok(State::Warning), Ok(State::Warning)]
+        );
         let starting = overview(&json!([]), false).one("service", "web");
         assert_eq!(starting.map(|report| report.state), Ok(State::Critical));
         assert_eq!([state("node", "n1"), state("node", "n2")], [Ok(State::Ok), Ok(State::Critical)]);

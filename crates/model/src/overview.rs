@@ -75,7 +75,11 @@ pub struct Problem {
     pub reasons: Vec<Waiting>,
     /// The replica whose log lines tell more.
     pub logs: Option<String>,
-    /// Only nodes are hurt that are left alone now, such as in beam time.
+    /// Of a volume: the services that have their data in it, and the crons whose kept runs do.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub used_by: Vec<String>,
+    /// No alert begins for it yet: only nodes are hurt that are left alone now, such as in beam
+    /// time, or it is a removal within its grace period.
     pub frozen: bool,
 }
 

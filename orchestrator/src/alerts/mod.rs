@@ -123,7 +123,9 @@ async fn look(
     let silences = caller.ask(Question::List(ObjectKind::Silence)).await?.declared::<SilenceSpec>()?;
     for problem in &mut seen.problems {
         // As in a freeze: not told now, and not taken for over.
-        problem.frozen |= silences.iter().any(|silence| silence.spec.covers(&problem.name, seen.time));
+        let is_covered = |name: &String| silences.iter().any(|silence| silence.spec.covers(name, seen.time));
+        problem.frozen |= is_covered(&problem.name);
+        problem.frozen |= !problem.used_by.is_empty() && problem.used_by.iter().all(is_covered);
         // It may have ended while nobody led: the nodes are only connecting.
         problem.frozen |= led < NODES_CONNECT && seen.time.since(problem.since) > led;
     }

@@ -162,7 +162,8 @@ pub fn news<'a>(
     };
     // Through a receiver that hears nothing nobody hears so.
     let is_own = |problem: &Problem| problem.kind == "alert" && problem.name == spec.name;
-    let is_about = |problem: &&Problem| spec.is_about(&problem.name) && !problem.frozen && !is_own(problem);
+    let is_chosen = |it: &Problem| it.used_by.iter().chain([&it.name]).any(|name| spec.is_about(name));
+    let is_about = |problem: &&Problem| is_chosen(problem) && !problem.frozen && !is_own(problem);
     let mut untold: Vec<(&Problem, Duration)> = problems.iter().filter(is_about).filter_map(lasts).collect();
     let is_due = untold.iter().any(|(_, lasts)| *lasts >= spec.after);
     untold.retain(|(_, lasts)| is_due && *lasts >= spec.after / 2);
@@ -235,6 +236,7 @@ mod tests {
             restarts: 0,
             reasons: Vec::new(),
             logs: None,
+            used_by: Vec::new(),
             frozen: false,
         }
     }
@@ -261,6 +263,13 @@ mod tests {
         history.sent(&news);
         view.told = news.told;
         text
+    }
+
+    #[test]
+    fn who_asks_about_a_service_hears_of_its_volumes() {
+        let of = |name, user: &str| Problem { used_by: vec![user.into()], ..problem(name, Level::Waits, 0) };
+        let volumes = [of("rows", "db"), of("pages", "wiki")];
+        assert_eq!(tell(&mut view(&["db"]), &volumes, 30, &mut History::default()), "+rows");
     }
 
     #[test]

@@ -120,6 +120,15 @@ fn service_that_is_removed_while_it_is_down_is_not_called_back() {
     ctl.ok(&["service", "rm", "--detach", "web"]).expect("it begins");
     let text = heard("is being removed");
     assert!(!text.contains("is back"), "{text}");
+
+    // One that was well is nobody's business while it takes the time that it has declared.
+    let create =
+        format!("service create --name well --env MIMIC_IGNORE_TERM=1 --stop-grace-period 10m {MIMIC_1}");
+    ctl.ok(&Vec::from_iter(create.split(' '))).expect("created");
+    ctl.ok(&["service", "rm", "--detach", "well"]).expect("it begins");
+    ctl.ok(&["service", "create", "--name", "later", "--detach", MIMIC_FAILING]).expect("created");
+    heard("later: ");
+    assert!(pager.posted().iter().all(|(_, it)| !it.to_string().contains("well: is being removed")));
 }
 
 #[test]
