@@ -182,7 +182,16 @@ pub(crate) fn is_among(name: &str, names: &[String]) -> bool {
 /// Of a field `about`.
 pub(crate) fn check_names(problems: &mut Problems, names: &[String]) {
     problems.at_most(names.len(), MAX_ABOUT, "about", "names");
-    names.iter().for_each(|name| problems.line("about", name, MAX_URL));
+    for name in names {
+        problems.line("about", name, MAX_URL);
+        let can_match = !name.strip_suffix('*').unwrap_or(name).contains([',', '*']);
+        problems.ensure(can_match, "about", || {
+            format!(
+                "{} would match nothing; write one name each time, with a * only at its end",
+                text::quote(name)
+            )
+        });
+    }
 }
 
 /// Whether managers send something there: by `https`, to a host, without a login that lists would show.

@@ -67,7 +67,11 @@ pub type Silence = Declared<SilenceSpec>;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{cluster::ObjectKind, request::Request, validate::validate_request};
+    use crate::{
+        cluster::{Object, ObjectKind},
+        request::Request,
+        validate::validate_request,
+    };
 
     #[test]
     fn a_silence_covers_its_names_until_it_ends() {
@@ -82,5 +86,11 @@ mod tests {
         let problems = validate_request(&Request::put(ObjectKind::Silence.empty()));
         let paths: Vec<&str> = problems.iter().map(|problem| problem.path.as_str()).collect();
         assert_eq!(paths, ["name", "about", "until"]);
+        let is_taken = |about: &str| {
+            let (name, reason) = ("s".into(), String::new());
+            let spec = SilenceSpec { name, about: vec![about.into()], until: ClusterTime(1), reason };
+            validate_request(&Request::put(Object::Silence(spec))).is_empty()
+        };
+        assert_eq!(["*", "mx-*", "db,web", "*-db"].map(is_taken), [true, true, false, false]);
     }
 }
