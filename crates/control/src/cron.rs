@@ -28,6 +28,9 @@ use crate::{
 /// late.
 const MAKES_WAY: Duration = Duration::from_secs(30);
 
+/// Follows the name of the job for which a time is left out.
+pub(crate) const OF_FORMER: &str = " of a removed cron of this name goes on";
+
 /// Looks at a cron.
 pub(crate) fn look(pass: &mut Pass<'_>, id: CronId) {
     let store = pass.store;
@@ -82,10 +85,12 @@ fn decide(
         let late = pass.now.since(due).as_secs();
         return (due, next, skip(format!("no manager decided in time: it is {late} s late")));
     };
+    let missed = (last != due).then_some("the times before it were missed");
+    let skip = |why: String| skip(missed.iter().fold(why, |why, missed| format!("{why}; {missed}")));
     if cron.spec.overlap == Overlap::Forbid
         && let Some(run) = pass.store.run_of_former_cron(cron)
     {
-        return (last, next, skip(format!("job {} of a removed cron of this name goes on", run.spec.name)));
+        return (last, next, skip(format!("job {}{OF_FORMER}", run.spec.name)));
     }
     let running: Vec<ServiceId> = pass.store.running_jobs(cron).map(|service| service.id).collect();
     let beside = match cron.spec.overlap {
@@ -101,7 +106,7 @@ fn decide(
         return (last, next, skip(message));
     }
     let replaces = if cron.spec.overlap == Overlap::Replace { running } else { Vec::new() };
-    let message = if last == due { String::new() } else { "the times before it were missed".into() };
+    let message = missed.unwrap_or_default().to_owned();
     (last, next, CronStep::Start { job: ServiceId(pass.ids.next()), replaces, message })
 }
 

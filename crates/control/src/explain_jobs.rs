@@ -11,6 +11,8 @@ use model::{
 };
 use store::Store;
 
+use crate::cron::OF_FORMER;
+
 /// How a job stands; `None` when the service is none.
 pub(crate) fn job_summary(store: &Store, service: &Service) -> Option<String> {
     let (policy, status) = (service.spec.job.as_ref()?, service.job.as_ref()?);
@@ -120,6 +122,9 @@ pub fn waiting_cron(cron: &Cron) -> Option<Waiting> {
     let is_known = |run: &CronRun| cron.spec.suspended && end(run) <= cron.updated;
     let bad = cron.runs.iter().filter(is_bad).filter(|run| !is_mended(run) && !is_known(run));
     let last = bad.max_by_key(|run| end(run));
+    // As with a run of its own that hangs, from the second time on.
+    let held = cron.runs.iter().rev().take_while(|run| run.message.contains(OF_FORMER) && !is_known(run));
+    let last = last.or_else(|| Vec::from_iter(held).into_iter().nth_back(1));
     let (why, since) = last.map(|run| (run_sentence(cron, run), end(run))).or_else(|| hangs(cron))?;
     Some(Waiting::new(format!("cron {}", cron.spec.name), why, since))
 }
