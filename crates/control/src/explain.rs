@@ -22,7 +22,7 @@ use store::Store;
 use crate::{
     certificates, counted, enforce,
     explain_jobs::{cron, job_summary, waiting_cron},
-    explain_restarts::{ends_often, failing_since, last_end},
+    explain_restarts::{ends_often, failed_successor, failing_since, last_end},
     explain_traffic::{served_without, traffic, unfit_certificates, without_ingress},
     failover, home, lease, loads, needs, order,
     reconcile::{
@@ -284,7 +284,7 @@ fn drain_sentence(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> 
                 "{sentence}; {replica} has no other place ({why}); orchctl node drain --force {name} stops it"
             )
         }
-        None => sentence,
+        None => sentence + &failed_successor(store, node).unwrap_or_default(),
     })
 }
 

@@ -1,12 +1,15 @@
-//! What is said of replicas that end again and again, and since when.
+//! What is said of replicas that end again and again, and since when; and of their successors.
 
 use std::time::Duration;
 
 use model::{
+    node::Node,
     task::{Attempt, STEADY_RUN, Task, TaskState},
     time::ClusterTime,
 };
 use store::Store;
+
+use crate::words::{node_name, slot_name, with_cause};
 
 /// Shorter runs are a crash loop to their agent: a run of this length is the end of one.
 const CRASH_LOOP_RUN: Duration = Duration::from_secs(10);
@@ -43,4 +46,18 @@ pub(crate) fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterT
 pub(crate) fn last_end(task: &Task) -> Option<&str> {
     let exit = task.observed.exit.as_ref()?;
     Some(exit.message.as_str()).filter(|message| !message.is_empty())
+}
+
+/// For a node that is being drained: how the last try to replace one of its tasks has failed.
+pub(crate) fn failed_successor(store: &Store, node: &Node) -> Option<String> {
+    store.tasks_on_node(node.id).filter(|task| task.is_active()).find_map(|task| {
+        let has_failed = |it: &&Task| {
+            it.created > task.created && matches!(it.observed.state, TaskState::Rejected | TaskState::Failed)
+        };
+        let last =
+            store.tasks_of_slot(task.service, task.slot).filter(has_failed).max_by_key(|it| it.created)?;
+        let (name, slot) = (&store.service(task.service)?.spec.name, slot_name(store, task.slot));
+        let there = node_name(store, last.node?);
+        Some(format!("; the successor of {name}.{slot} has failed on node {there}{}", with_cause(last)))
+    })
 }
