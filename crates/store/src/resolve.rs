@@ -85,6 +85,7 @@ impl Store {
 
     /// The task of this id or unambiguous beginning of an id, or the newest one of `SERVICE.SLOT`, where a global
     /// service's slot is its node's name or id, and `hook` that of the pre-deploy hook. An active task goes before an ended one.
+    /// `SERVICE@NODE`, as progress is shown, means the same.
     ///
     /// # Errors
     /// [`Rejection::Missing`], or [`Rejection::Conflict`] when several fit.
@@ -93,7 +94,7 @@ impl Store {
         let split = |(at, _): (usize, &str)| {
             Some((self.service_by_name(&reference[..at])?, self.slot_named(&reference[at + 1..])?))
         };
-        if let Some((service, slot)) = reference.rmatch_indices('.').find_map(split) {
+        if let Some((service, slot)) = reference.rmatch_indices(['.', '@']).find_map(split) {
             let tasks = self.tasks_of_slot(service.id, slot);
             let newest = tasks.max_by_key(|task| (task.is_active(), task.created, task.id));
             return newest.ok_or_else(|| missing("task", reference));

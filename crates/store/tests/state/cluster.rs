@@ -345,6 +345,7 @@ fn a_reference_is_a_name_an_id_or_an_unambiguous_beginning_of_one() {
     let text = SERVICE.to_string();
     assert_eq!(world.store.resolve_service(&text[..12]).map(|service| service.id), Ok(SERVICE));
     assert_eq!(world.store.resolve_task("web.1").map(|task| task.id), Ok(TaskId(11)));
+    assert_eq!(world.store.resolve_task("web@1").map(|task| task.id), Ok(TaskId(11)));
     assert!(world.store.resolve_task("web.2").is_err());
     assert_eq!(world.store.resolve_task(&TaskId(11).to_string()).map(|task| task.id), Ok(TaskId(11)));
 }
