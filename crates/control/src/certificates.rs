@@ -85,16 +85,21 @@ pub(crate) fn waiting(store: &Store, service: &Service) -> Vec<Waiting> {
             (Some(authority), None) => {
                 (format!("a certificate for {host} is ordered from {}", authority.spec.name), service.updated)
             }
-            (_, Some(known)) => (late(known, host, store.time())?, known.since),
+            (_, Some(known)) => {
+                let mut ports = service.spec.ports.iter().filter(|port| port.presents(&secret));
+                let has_another = ports.any(|port| meanwhile(store, port, &secret).is_some());
+                (late(known, host, has_another, store.time())?, known.since)
+            }
         };
         Some(Waiting::new(format!("service {}", service.spec.name), why, since))
     };
     wanted.into_iter().filter(|_| !store.is_rehearsal()).filter_map(late).collect()
 }
 
-fn late(known: &Certificate, host: &str, now: ClusterTime) -> Option<String> {
+fn late(known: &Certificate, host: &str, has_another: bool, now: ClusterTime) -> Option<String> {
     let Certificate { authority, problem, ends, due, .. } = known;
     let old = match ends {
+        ClusterTime(0) if has_another => "until then its port presents that of its other hosts",
         ClusterTime(0) => "until then its port refuses TLS",
         ends if *ends > now => "the old one serves until then",
         _ => &format!("the old one has ended, and {}", Waiting::IS_REFUSED),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use manager_core::Event;
 use model::{
     acme::{AcmeSpec, Issued, Order, Ordered, Refused},
-    cluster::Object,
+    cluster::{Object, ObjectKind},
     id::NodeId,
     item::{ItemKind, ItemSpec, MAX_ITEMS},
     request::{Request, Response},
@@ -207,6 +207,15 @@ fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is
     });
     world.run_for(Duration::from_secs(5));
     assert_eq!((presented(&world, node), world.orders.len()), (Some(1), 2));
+    assert!(why(&mut world).contains("presents that of its other hosts"), "{}", why(&mut world));
+
+    let expected = world.store(ONE).resolve_service("web").expect("declared").generation;
+    let spec = with(&[HOST, "www.site.example"]);
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec });
+    let listed = world.insist(admin(), Request::List(ObjectKind::AcmeAuthority));
+    let Ok(Response::AcmeAuthorities(views)) = listed else { panic!("{listed:?}") };
+    let secrets: Vec<&str> = views[0].certificates.iter().map(|it| it.secret.as_str()).collect();
+    assert_eq!(secrets, [SECRET], "nobody waits for the one that was refused");
 }
 
 #[test]

@@ -34,7 +34,12 @@ impl Rules for AcmeSpec {
     fn view(store: &Store) -> Response {
         let view = |authority: &Acme| {
             let of_it = |known: &&Certificate| known.authority == authority.spec.name;
-            let certificates = store.certificates().iter().filter(of_it).cloned().collect();
+            // What no port wants is not ordered again. One that was issued may serve meanwhile.
+            let shown = |known: &Certificate| match store.certified_by(&known.secret).next() {
+                Some(_) => Some(known.clone()),
+                None => (known.ends.0 > 0).then(|| Certificate { problem: String::new(), ..known.clone() }),
+            };
+            let certificates = store.certificates().iter().filter(of_it).filter_map(shown).collect();
             AcmeView { authority: authority.clone(), certificates }
         };
         Response::AcmeAuthorities(Self::all(store).iter().map(view).collect())
