@@ -9,7 +9,7 @@
 use model::{
     access::{Label, Scope, UserRole, Verb},
     alert::Alert,
-    cluster::ObjectKind,
+    cluster::{Object, ObjectKind},
     cron::{Cron, cron_of_scheduled},
     id::MemberId,
     identity::{Identity, Role},
@@ -206,7 +206,14 @@ impl<'a> Person<'a> {
                 None => Ok(()),
             },
             Need::Node { node, change } => self.node(node, change),
-            Need::Put(object) => self.object(object.kind(), object.name(), &self.store.may_put(object)),
+            Need::Put(object) => {
+                self.object(object.kind(), object.name(), &self.store.may_put(object))?;
+                let Object::Volume(spec) = object else { return Ok(()) };
+                // A file that only wants a schedule forgets the labels easily.
+                let owner = Owner { name: &spec.service, labels: &spec.labels };
+                let doing = || format!("leave volume \"{}\" to no team (are its labels missing?)", spec.name);
+                self.must(self.operates() || self.store.teams().any(|it| owner.is_in(it)), doing, "operator")
+            }
             Need::Delete { kind, name } => {
                 self.object(kind, name, &self.store.may_delete(kind, name))?;
                 // Snapshots go by the name, which any team could take afterwards.

@@ -710,9 +710,22 @@ fn a_team_leaves_no_hook_in_a_volume_that_it_gives_away() {
     let mut spec = volume_plans::volume(&world).spec;
     spec.backup = Some(model::volume::BackupPlan { hook: Some("dump".into()), ..Default::default() });
     world.insist(mal.clone(), Request::put(Object::Volume(spec.clone().into()))).expect("its own");
+    user(&mut world, "eve", "team:app=em");
+    spec.labels.insert("app".into(), "em".into());
+    let refused = world.insist(mal, Request::put(Object::Volume(spec.into()))).expect_err("another's");
+    assert!(refused.message.contains("in which its hook or verification runs"), "{refused}");
+}
+
+#[test]
+fn a_team_does_not_lose_its_volume_to_a_file_without_labels() {
+    let (mut world, [_, mal]) = world(405);
+    world.insist(mal.clone(), Request::CreateService(with_volume("db", "mal").into())).expect("its own");
+    let mut spec = volume_plans::volume(&world).spec;
     spec.labels.clear();
-    let refused = world.insist(mal, Request::put(Object::Volume(spec.into()))).expect_err("in no team");
-    assert!(refused.message.contains("leave a hook"), "{refused}");
+    let request = Request::put(Object::Volume(spec.into()));
+    let refused = world.insist(mal, request.clone()).expect_err("in no team");
+    assert!(refused.message.contains("to no team"), "{refused}");
+    world.admin(request);
 }
 
 #[test]
