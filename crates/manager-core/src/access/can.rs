@@ -47,7 +47,9 @@ pub(crate) fn can(
     match decide(store, identity, &hypothesis(store, verb, object)?) {
         Ok(()) => Ok(Verdict { allowed: true, reason: format!("as {}", own.join(", ")) }),
         Err(error) if error.code == ErrorCode::Denied => {
-            Ok(Verdict { allowed: false, reason: error.message })
+            // What is asked about by a label has no name.
+            let reason = error.message.replacen("\"\"", &format!("what has the label {object}"), 1);
+            Ok(Verdict { allowed: false, reason })
         }
         Err(error) => Err(error),
     }

@@ -595,5 +595,8 @@ fn declared_by(service: &Service, to: Option<TemplateVersion>) -> Option<&Servic
 }
 
 fn wanted(subject: Owner<'_>) -> String {
-    format!("operator, team:{}, or team with a label of it", subject.name)
+    match subject.name {
+        "" => "operator, or team with a label of it".to_owned(),
+        name => format!("operator, team:{name}, or team with a label of it"),
+    }
 }
