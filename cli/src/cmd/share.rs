@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use http::Method;
 use model::{
     cluster::{Object, ObjectKind},
     item::ItemKind,
-    request::{ItemView, Request, Response},
+    request::{ErrorCode, ItemView, Request, Response},
     share::{Resource, Share, ShareSpec},
 };
 
-use super::{Session, delete};
+use super::{Session, delete, object::escaped};
 use crate::{
     args::ShareCommand,
     client::Client,
@@ -41,6 +42,11 @@ pub async fn run(session: &Session, command: ShareCommand) -> Result<Code, Failu
             }
             if let Some(old) = old.filter(|old| spec.with.is_empty() && !old.with.is_empty()) {
                 output::warn(format!("it was shared only with {}; --with limits it again", teams(old)));
+            }
+            let Resource { kind, name } = resource;
+            let found = client.rest(Method::GET, &format!("/v1/{kind}s/{}", escaped(&name)), None).await;
+            if found.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
+                output::warn(format!("no {kind} {name} is declared: this share holds for whoever does that"));
             }
             session.print(&spec, || format!("{} is shared with {}", spec.name, teams(&spec)));
         }

@@ -403,8 +403,11 @@ fn share_ends_with_its_object_and_a_volume_in_use_keeps_its_owner() {
     apply(&cluster, &service("db", "mounts: [{ source: { volume: data }, target: /data }]"));
     let shared = ["service/web", "network/front", "secret/db", "config/app", "volume/data"];
     for name in shared {
-        ctl.ok(&["share", "set", name]).expect("shared");
+        let said = ctl.say(&["share", "set", name]);
+        assert!(said.code == 0 && !said.err.contains("is declared"), "{said:?}");
     }
+    assert!(ctl.say(&["share", "set", "network/frnot"]).err.contains("no network frnot is declared"));
+    ctl.ok(&["share", "rm", "network/frnot"]).expect("removed");
     ctl.ok(&["share", "set", "secret/db", "--with", "team:app=mx"]).expect("limited");
     let widened = ctl.say(&["share", "set", "secret/db"]);
     assert!(widened.err.contains("it was shared only with"), "{}", widened.all());
