@@ -62,8 +62,11 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
     if spec {
         // Nobody declared the runs of a cron: applied elsewhere they would run again.
         items.retain(|item| kind.object(item).pointer("/job/cron").is_none_or(Value::is_null));
+        // Nor the users that logins make: they cannot be declared.
+        items.retain(|item| kind.is != Is::User || item["origin"].is_null());
     }
     if let Some(label) = &label {
+        declaration::selector(label).map_err(|why| invalid(format!("label: {why}")))?;
         let (key, value) = label.split_once('=').map_or((&**label, None), |(key, value)| (key, Some(value)));
         let has_label = |object: &Value| {
             // A cron's are those of its jobs.

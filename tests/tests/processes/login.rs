@@ -130,6 +130,8 @@ fn the_groups_of_a_directory_say_what_people_may_and_say_it_anew_at_every_login(
         "{me}"
     );
     assert!(site.cluster.ctl().ok(&["user", "ls"]).expect("a list").contains("ldap:ann"));
+    let declared = site.cluster.ctl().ok(&["get", "all", "-o", "yaml"]).expect("a file");
+    assert!(!declared.contains("ldap:ann"), "no other cluster would take it: {declared}");
 
     site.directory.leave("mx", "ann").expect("left");
     let said = ann.say_to(&["login", "--user", "ann", "--password-stdin"], &format!("{CANARY}\n"));
