@@ -498,11 +498,12 @@ fn unknown_fields_inside_lists_and_optional_parts_are_refused() {
         image = "a"
         ports = [{ target = 80, mode = "host" }]
         healthcheck = { test = ["CMD", "true"], intervall = "3s" }
-        env = { anything = "goes" }
+        env = { anything = "goes", N = 1 }
     "#;
     let mut found = paths(file::parse(text).unwrap_err());
     found.sort();
-    assert_eq!(found, ["template.container.healthcheck.intervall", "template.container.ports[0].mode"]);
+    let wrong = ["env.N", "healthcheck.intervall", "ports[0].mode"];
+    assert_eq!(found, wrong.map(|path| format!("template.container.{path}")));
 }
 
 #[test]

@@ -282,6 +282,12 @@ fn check_fields(
                 place.pop();
             }
         }
+        (Value::Object(fields), _) if place.last().is_some_and(|last| last == "env" || last == "labels") => {
+            for (key, field) in fields {
+                let path = format!("{}.{key}", place.join("."));
+                try_alone(&json!({ key: field }), false, default, place, path, problems);
+            }
+        }
         (Value::Array(items), Value::Array(_)) => {
             for (number, item) in items.iter().enumerate() {
                 let path = format!("{}[{number}]", place.join("."));
