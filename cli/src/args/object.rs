@@ -17,7 +17,7 @@ pub struct Get {
     #[arg(long, short, value_enum)]
     pub output: Option<OutputArg>,
     /// Only what has this label
-    #[arg(long, short = 'l', value_name = "KEY=VALUE", value_parser = selector, conflicts_with = "names")]
+    #[arg(long, short = 'l', value_name = "KEY=VALUE", value_parser = declaration::selector, conflicts_with = "names")]
     pub selector: Option<String>,
 }
 
@@ -68,7 +68,7 @@ pub struct Apply {
     )]
     pub prune: Vec<String>,
     /// The label of what --prune may delete
-    #[arg(long, short = 'l', value_name = "KEY=VALUE", value_parser = selector, requires = "prune")]
+    #[arg(long, short = 'l', value_name = "KEY=VALUE", value_parser = declaration::selector, requires = "prune")]
     pub selector: Option<String>,
 }
 
@@ -93,15 +93,4 @@ pub struct Delete {
     /// Say what would be deleted, and do nothing
     #[arg(long)]
     pub dry_run: bool,
-}
-
-/// One label. What else kubectl reads would match nothing here, and nobody would notice.
-fn selector(text: &str) -> Result<String, &'static str> {
-    let (key, value) = text.split_once('=').unwrap_or((text, ""));
-    let has_more =
-        value.starts_with('=') || value.split_once(',').is_some_and(|(_, rest)| rest.contains('='));
-    if key.is_empty() || key.contains([' ', '!', ',']) || has_more {
-        return Err("it is one KEY=VALUE, or a KEY; lists, ==, != and in are not supported");
-    }
-    Ok(text.to_owned())
 }

@@ -262,6 +262,20 @@ pub fn write_durations(value: &mut Value) {
     }
 }
 
+/// Checks what chooses objects by a label: `KEY=VALUE`, or `KEY`.
+///
+/// # Errors
+/// What else kubectl reads. It would match nothing here, and nobody would notice.
+pub fn selector(text: &str) -> Result<String, &'static str> {
+    let (key, value) = text.split_once('=').unwrap_or((text, ""));
+    let has_more =
+        value.starts_with('=') || value.split_once(',').is_some_and(|(_, rest)| rest.contains('='));
+    if key.is_empty() || key.contains([' ', '!', ',']) || has_more {
+        return Err("it is one KEY=VALUE, or a KEY; lists, ==, != and in are not supported");
+    }
+    Ok(text.to_owned())
+}
+
 /// Tries each field alone: those of a wrong type, and those that no declaration has, are problems.
 fn check_fields(
     value: &Value,

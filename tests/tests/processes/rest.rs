@@ -261,6 +261,7 @@ fn a_service_is_declared_read_changed_and_removed_over_http() {
     assert_eq!(site.put("/services/api", &web("registry.example/api:1")).0, 201);
     let page = site.get("/services?limit=1&label=team%3Dmx");
     assert_eq!((&page["items"][0]["service"]["spec"]["name"], &page["next"]), (&json!("api"), &json!("api")));
+    assert_eq!(site.ask(Method::GET, "/services?label=team!%3Dmx", &[], &Value::Null).0, 400);
     let rest = site.get("/services?limit=1&after=api");
     assert_eq!((&rest["items"][0]["service"]["spec"]["name"], &rest["next"]), (&json!("web"), &Value::Null));
     let mistaken = site.ask(Method::GET, "/services?labell=team", &[], &Value::Null);
