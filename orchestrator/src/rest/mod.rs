@@ -255,7 +255,7 @@ fn check(headers: &HeaderMap, name: &str, now: Option<Generation>) -> Result<(),
         (Some(Expected::Any | Expected::This(_)), None) => format!("{name} does not exist"),
         (Some(Expected::None), Some(_)) => format!("{name} exists already"),
         (Some(Expected::This(expected)), Some(now)) if expected != now => {
-            format!("{name} changed meanwhile: its generation is {now}, not {expected}; read it again")
+            format!("{name} changed meanwhile: its ETag is {now}, not {expected}; read it again")
         }
         _ => return Ok(()),
     };
