@@ -709,6 +709,7 @@ fn one_of_several_ports_of_a_target_is_removed_and_what_else_goes_is_said() {
     assert!(after(&["--publish-rm", "8080"]).1.contains("removes 2 ports"));
     assert_eq!(after(&["--publish-add", "80:8080,host=b.example"]), (vec![80, 443, 80], String::new()));
     assert_eq!(after(&["--publish-add", "80:8081,host=a.example"]), (vec![80, 443], String::new()));
+    assert_eq!(after(&["--publish-add", "80:8080,host=a.example,host=b.example"]).1, "");
     assert!(after(&["--publish-add", "80:8080"]).1.contains("no longer has the route a.example"));
     assert!(after(&["--image", "web:1"]).1.contains("orchctl deploy web"));
 }

@@ -177,11 +177,8 @@ impl Change {
                     let as_own = PortSpec { target, published, protocol: Protocol::Tcp };
                     own.retain(|other| !takes_place(other, &as_own));
                     let replaced = spec.ports.iter().filter(|other| other.clashes(&port));
-                    for (hosts, path) in replaced.filter_map(hosts_and_path) {
-                        let route = format!("{}{path}", hosts.join(","));
-                        if Some((hosts, path)) != hosts_and_path(&port) {
-                            self.warnings.push(format!("port {published} no longer has the route {route}"));
-                        }
+                    for route in replaced.filter_map(|old| lost_route(old, &port)) {
+                        self.warnings.push(format!("port {published} no longer has the route {route}"));
                     }
                     let place = spec.ports.iter().position(|other| other.clashes(&port));
                     spec.ports.retain(|other| !other.clashes(&port));
@@ -302,6 +299,16 @@ fn is_port((published, target): (u16, u16), protocol: Protocol, text: &str) -> b
 fn is_route(port: &IngressPort, text: &str) -> bool {
     let Ok(Published::Ingress(meant)) = value::port(text) else { return true };
     meant.http.is_none() || hosts_and_path(&meant) == hosts_and_path(port)
+}
+
+/// The hosts and the path of a port that the one in its place does not name.
+fn lost_route(old: &IngressPort, new: &IngressPort) -> Option<String> {
+    let old = old.http.as_ref()?;
+    let kept = new.http.as_ref().filter(|new| new.path == old.path).map(|new| &new.hosts);
+    let lost = old.hosts.iter().filter(|host| kept.is_none_or(|kept| !kept.contains(host)));
+    let lost = lost.map(String::as_str).collect::<Vec<_>>().join(",");
+    let is_kept = kept.is_some_and(|kept| lost.is_empty() && kept.is_empty() == old.hosts.is_empty());
+    (!is_kept).then(|| lost + &old.path)
 }
 
 fn hosts_and_path(port: &IngressPort) -> Option<(Vec<String>, String)> {
