@@ -521,7 +521,7 @@ pub struct Logs {
     #[arg(long, value_name = "DURATION|TIME", value_parser = |text: &str| crate::value::window::age(text, 2))]
     pub since: Option<Duration>,
     /// Only lines that are older than so long, or than a time
-    #[arg(long, value_name = "DURATION|TIME", value_parser = |text: &str| crate::value::window::age(text, -1))]
+    #[arg(long, value_name = "DURATION|TIME", conflicts_with = "follow", value_parser = |text: &str| crate::value::window::age(text, -1))]
     pub until: Option<Duration>,
     /// Only lines that this regular expression matches; (?i) at its beginning ignores case
     #[arg(long, value_name = "REGEX")]
