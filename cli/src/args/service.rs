@@ -95,7 +95,7 @@ pub enum ServiceCommand {
 /// `service create`
 #[derive(Debug, Clone, Default, Args)]
 pub struct Create {
-    /// Its name: letters, digits, _ . and -, at most 63
+    /// Its name: letters, digits, _ . and -, at most 63; of a cron: a-z, 0-9 and -, at most 40
     #[arg(long)]
     pub name: Option<String>,
     /// Replicated, or one task on every node that fits
