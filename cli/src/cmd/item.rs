@@ -4,7 +4,7 @@ use std::{io::Read as _, path::Path, time::Duration};
 
 use model::{
     command::Answer,
-    item::{ItemKind, ItemSpec, MAX_VALUE},
+    item::{FileMount, ItemKind, ItemSpec, MAX_VALUE},
     request::{ErrorCode, ItemView, KeysView, Request},
     sealed::Clear,
     service::{Rollout, Service, ServiceSpec},
@@ -109,8 +109,9 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
     let known = mounted.versions.last().is_some_and(|newest| newest.number == version);
     // After a rollback the value is the newest one already, and services mount an older one.
     for service in before.iter().filter(|service| known && service.job.is_none()) {
-        let spec = service.spec.with_version(kind, &update.name, version);
-        if spec != *service.spec {
+        let mut mounts = service.spec.template.container.files();
+        if mounts.any(|(of, it)| of == kind && it.name == update.name && newer(&mounted, it).is_some()) {
+            let spec = service.spec.with_version(kind, &update.name, version);
             services.push(spec.name.clone());
             index = super::service::send(&client, service, &spec.into(), false).await?.1;
         }
@@ -146,6 +147,13 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
         return Ok(Code::DONE);
     }
     scale::finish(session, &client, targets, index, &update.wait).await
+}
+
+/// The number of the newest version, if a mount has an older one with another value.
+pub fn newer(item: &ItemView, mount: &FileMount) -> Option<u64> {
+    let own = mount.version?;
+    let is_same = item.versions.iter().any(|version| version.number == own && version.same_as_newest);
+    Some(item.versions.last()?.number).filter(|newest| *newest != own && !is_same)
 }
 
 async fn list(session: &Session, kind: ItemKind, flags: &ListFlags) -> Result<Code, Failure> {

@@ -71,6 +71,7 @@ services:
     ends(run("new", "mode: global"), 2, "stays replicated or global");
     let said = run("old", "replicas: 0");
     assert!(said.code == 0 && !said.err.contains("keeps version"), "{said:?}");
+    ends(ctl.say_to(&["config", "update", "s_c", "-"], "old"), 0, "it had this value already");
     assert_eq!(release(), 1);
     ends(ctl.say(&["config", "inspect", "s_c"]), 0, "1 (as the newest)");
     ends(run("new", "replicas: 0"), 0, "");

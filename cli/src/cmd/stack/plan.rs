@@ -21,6 +21,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
+    cmd::item::newer,
     compose::{NAMESPACE, Stack, StackFile, cron_name},
     exit::Failure,
     spec::file,
@@ -161,13 +162,6 @@ impl Surplus {
         self.items.retain(|(kind, name)| agree(both.map(|it| it.item(*kind, name).map(|item| item.updated))));
         all.into_iter().filter(|name| self.names().all(|left| left != *name)).collect()
     }
-}
-
-/// The number of the newest version, if a mount has an older one with another value.
-fn newer(item: &ItemView, mount: &FileMount) -> Option<u64> {
-    let own = mount.version?;
-    let is_same = item.versions.iter().any(|version| version.number == own && version.same_as_newest);
-    Some(item.versions.last()?.number).filter(|newest| *newest != own && !is_same)
 }
 
 fn agree<T: PartialEq>([one, other]: [T; 2]) -> bool {
