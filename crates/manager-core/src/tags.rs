@@ -64,8 +64,13 @@ impl Manager {
         });
         // Ids are those of an image store; the node that was asked runs the service, if any does.
         let runs = |task: &Task| task.template == service.template && &*task.observed.image == id;
-        // Without replicas nobody has asked what the tag means: the first one will.
-        let is_open = present.is_none() && service.spec.mode == Mode::Replicated(0);
+        // Without replicas of it nobody has asked what the tag means: the first one will. All may
+        // have been skipped, and a second release would be where a rollback leads.
+        let is_untried = || {
+            let mut tasks = self.store.tasks_of_service(service.id);
+            service.is_rolled_out() && !tasks.any(|task| service.is_current(task.template))
+        };
+        let is_open = present.is_none() && (service.spec.mode == Mode::Replicated(0) || is_untried());
         is_pinned
             || is_open
             || service.spec.template.container.image.ends_with(id)
