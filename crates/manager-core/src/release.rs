@@ -12,7 +12,7 @@ use model::{
     request::{ApiError, ErrorCode},
     route::{IngressPort, changed_target},
     service::{
-        Failover, FailureAction, Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec,
+        Failover, Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec,
         TemplateVersion, UpdateOrder,
     },
     stack::NAMESPACE,
@@ -183,9 +183,7 @@ impl Manager {
         let has_node = |spec: &ServiceSpec| store.nodes().any(|node| spec.template.placement.admits(node));
         let runs =
             || store.replicas_of_service(service.id).any(|task| task.is_active() && task.node.is_some());
-        // That is how a release says that it is to run nowhere.
-        let is_meant = back.update.failure_action == FailureAction::Continue;
-        (!is_meant && !has_node(&back) && has_node(&service.spec) && runs()).then(|| {
+        (!has_node(&back) && has_node(&service.spec) && runs()).then(|| {
             let all = Vec::from_iter(back.template.placement.constraints.iter().map(ToString::to_string));
             format!(
                 "no node meets the constraints of that release any more ({}): label one first, or declare what is to \

@@ -308,6 +308,8 @@ fn a_rollback_to_constraints_that_no_node_meets_any_more_is_refused() {
     };
     let only_on = |key: &str| {
         let mut spec = ServiceSpec { mode: model::service::Mode::Global, ..spec("scan", 1) };
+        // It is about replicas that fail, and is no wish to have none.
+        spec.update.failure_action = model::service::FailureAction::Continue;
         spec.template.placement.constraints.push(format!("node.labels.{key}==yes").parse().expect("one"));
         spec.into()
     };
