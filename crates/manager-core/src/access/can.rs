@@ -48,7 +48,7 @@ pub(crate) fn can(
         Ok(()) => Ok(Verdict { allowed: true, reason: format!("as {}", own.join(", ")) }),
         Err(error) if error.code == ErrorCode::Denied => {
             // What is asked about by a label has no name.
-            let reason = error.message.replacen("\"\"", &format!("what has the label {object}"), 1);
+            let reason = error.message.replacen("\"\"", &format!("with the label {object}"), 1);
             Ok(Verdict { allowed: false, reason })
         }
         Err(error) => Err(error),
