@@ -57,9 +57,9 @@ fn deployment_names_the_replicas_that_it_has_skipped_also_when_it_is_repeated() 
     let ctl = cluster.ctl();
     ctl.ok(&["service", "create", "--name", "scan", "--mode", "global", MIMIC_1]).expect("created");
     ctl.ok(&["node", "pause", cluster.node(0).name()]).expect("paused");
-    for ending in ["release 2 is done", "release 2 runs"] {
+    for _ in 0..2 {
         let said = ctl.say(&["deploy", "scan", "--image", MIMIC_2]);
-        assert!(said.out.contains(ending), "{said:?}");
+        assert!(said.out.contains("release 2 is done"), "no second release: {said:?}");
         assert!(said.code == 0 && said.err.contains("scan: 1 skipped"), "{said:?}");
     }
 }
