@@ -135,7 +135,8 @@ fn the_demo_tells_its_whole_story_to_a_user_without_docker_and_without_root() {
     std::fs::set_permissions(home.path(), Permissions::from_mode(0o777)).expect("open to all");
     let programs = Binaries::get().expect("built").for_everybody(&home.path().join("bin")).expect("copied");
     let mut demo = Command::new(&programs.lab);
-    demo.args(["demo", "--exit"]).env("ORCH_BIN_DIR", programs.lab.parent().expect("a directory"));
+    // Its standard input is not a terminal, so the demo ends by itself.
+    demo.arg("demo").env("ORCH_BIN_DIR", programs.lab.parent().expect("a directory"));
     demo.env("TMPDIR", home.path()).current_dir(home.path());
     if is_root() {
         demo.uid(NOBODY).gid(NOBODY);

@@ -6,6 +6,7 @@ mod picture;
 mod stage;
 mod story;
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -25,7 +26,8 @@ const MANAGERS: &str = "m1, m2 and m3: three processes that agree through Raft";
 /// Options of `demo`.
 #[derive(Args, Debug)]
 pub struct Options {
-    /// End after the story instead of leaving the cluster running until Ctrl-C
+    /// End after the story instead of leaving the cluster running until Ctrl-C; the default when
+    /// standard input is not a terminal
     #[arg(long)]
     exit: bool,
     /// Use this machine's one engine even as root
@@ -39,7 +41,7 @@ pub struct Options {
     picture: Option<PathBuf>,
 }
 
-/// Sets everything up, tells the story, and waits for Ctrl-C.
+/// Sets everything up, tells the story, and in a terminal waits for Ctrl-C.
 ///
 /// # Errors
 /// The set-up fails, or the cluster does not do what the story says.
@@ -52,7 +54,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if let Some(path) = &options.picture {
         std::fs::write(path, stage.picture()).with_context(|| path.display().to_string())?;
     }
-    if options.exit {
+    if options.exit || !std::io::stdin().is_terminal() {
         return Ok(ExitCode::SUCCESS);
     }
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
