@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::time::Instant;
-use rustix::time::{ClockId, clock_gettime};
+use nix::time::ClockId;
 
 /// The clock begins late, so that what happened before the process began has a time too.
 const ORIGIN: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -37,7 +37,6 @@ impl Clock {
 
 /// How long ago the machine was started, with the time in which it slept.
 pub fn since_boot() -> Duration {
-    let now = clock_gettime(ClockId::Boottime);
-    let (seconds, nanos) = (u64::try_from(now.tv_sec), u32::try_from(now.tv_nsec));
-    Duration::new(seconds.unwrap_or_default(), nanos.unwrap_or_default())
+    // Through libc, where tests can move the clock; rustix would call the kernel's vDSO itself.
+    ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock").into()
 }

@@ -1,6 +1,6 @@
 // Between a daemon and the kernel: fsync that fails or does not return, a wall clock that is wrong,
 // and a thread that stands still right after it has accepted a connection, as a mapped file says.
-// Preloaded; the file is named by ORCH_SHIM. The monotonic clock is left alone, as a jump of the real one leaves it.
+// Preloaded; the file is named by ORCH_SHIM. The monotonic clocks have an offset of their own, so that a test can skip a timeout.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -19,6 +19,7 @@ struct orders {
     int64_t sync;
     // 1: it does not return a TCP connection before this changes.
     int64_t accept;
+    int64_t monotonic_offset_s;
 };
 
 static const volatile struct orders none;
@@ -46,6 +47,7 @@ int fdatasync(int file) { return refused() ? -1 : (int)syscall(SYS_fdatasync, fi
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int done = (int)syscall(SYS_clock_gettime, clock, now);
     if (done == 0 && clock == CLOCK_REALTIME) now->tv_sec += orders->clock_offset_s;
+    if (done == 0 && (clock == CLOCK_MONOTONIC || clock == CLOCK_BOOTTIME)) now->tv_sec += orders->monotonic_offset_s;
     return done;
 }
 

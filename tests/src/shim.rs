@@ -7,17 +7,18 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use crate::command::run;
 
 const SOURCE: &str = include_str!("shim.c");
-/// Offset of the clock in seconds, then what becomes of syncs and of accepts; 64 bits each, as
-/// `shim.c` has them.
-const ORDERS: u64 = 24;
+/// The size of `struct orders` in `shim.c`; the offsets of its fields follow.
+const ORDERS: u64 = 32;
 const SYNC_AT: u64 = 8;
 const ACCEPT_AT: u64 = 16;
+const MONOTONIC_AT: u64 = 24;
 
 /// One daemon's shim.
 #[derive(Debug)]
@@ -50,12 +51,32 @@ impl Shim {
         Ok(Shim { library: library.to_owned(), orders, file })
     }
 
+    /// Compiles the library into `dir` and creates a shim for the program called `name`.
+    ///
+    /// # Errors
+    /// As [`Shim::compile`] and [`Shim::new`].
+    pub fn create(dir: &Path, name: &str) -> Result<Shim> {
+        // A directory of its own, because compiling overwrites a library that may be loaded.
+        let dir = dir.join(format!("shim-{name}"));
+        std::fs::create_dir(&dir)?;
+        Shim::new(&Shim::compile(&dir)?, dir.join("orders"))
+    }
+
     /// Moves the wall clock by so many seconds from the true time.
     ///
     /// # Errors
     /// The file is gone.
     pub fn set_clock(&self, offset_s: i64) -> Result<()> {
         Ok(self.file.write_all_at(&offset_s.to_ne_bytes(), 0)?)
+    }
+
+    /// Sets the monotonic clocks ahead of the true ones, so that timeouts expire without waiting. The
+    /// program notices when it next wakes up. The offset must never shrink.
+    ///
+    /// # Errors
+    /// The file is gone.
+    pub fn skip_time(&self, ahead: Duration) -> Result<()> {
+        Ok(self.file.write_all_at(&ahead.as_secs().to_ne_bytes(), MONOTONIC_AT)?)
     }
 
     /// Makes every sync fail, or succeed again.

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tests::cluster::ctl::Said;
-use tests::cluster::{Cluster, Container, Plan};
+use tests::cluster::{Cluster, Container, Node, Plan};
 use tests::image::MIMIC_1;
 use tests::require::{LAB, can_run};
 use tests::wait;
@@ -17,6 +17,8 @@ use super::{PATIENCE, Site};
 
 /// So much before a minute its leader dies: it may just have decided, or not.
 const BEFORE: Duration = Duration::from_millis(150);
+/// Seconds for declaring a cron before its first run is due.
+const LEAD_S: u64 = 10;
 
 impl Site {
     fn say(&self, args: &[&str]) -> Said {
@@ -214,11 +216,13 @@ fn cron_runs_once_although_the_leader_dies_when_it_is_due() {
     }
     let cluster = Cluster::start(Plan::lab(3, 1)).expect("three managers and a node");
     cluster.load_mimic().expect("the mimic's images");
+    cluster.prepare_faults(&[]).expect("clocks that can be set");
     let site = Site { cluster };
+    let now = set_clocks_before_a_minute(&site.cluster);
     let cron = ["cron", "set", "--name", "sync", "--schedule", "* * * * *", "--tz", "Europe/Paris"];
     site.ok(&[&cron[..], &[MIMIC_1, "work", "200", "0", "synced"]].concat());
     let leader = site.cluster.leader().expect("a leader");
-    let due = next_minute();
+    let due = next_minute(now());
     wait::until_true("the moment before", Duration::from_secs(70), || now() >= due - BEFORE)
         .expect("time passes");
     site.cluster.manager(leader).kill().expect("killed");
@@ -248,13 +252,19 @@ fn runs(site: &Site) -> Vec<Value> {
     cron["runs"].as_array().cloned().unwrap_or_default()
 }
 
-fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970")
+/// Sets the clocks of all daemons ahead to [`LEAD_S`] before a whole minute, and returns their clock.
+fn set_clocks_before_a_minute(cluster: &Cluster) -> impl Fn() -> Duration + use<> {
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
+    let ahead_s = (120 - LEAD_S - now().as_secs() % 60) % 60;
+    for daemon in cluster.managers().iter().chain(cluster.nodes().iter().map(Node::agent)) {
+        daemon.shim().expect("a shim").set_clock(ahead_s.cast_signed()).expect("set");
+    }
+    move || now() + Duration::from_secs(ahead_s)
 }
 
 /// The first whole minute that is at least three seconds away.
-fn next_minute() -> Duration {
-    Duration::from_secs(((now().as_secs() + 3) / 60 + 1) * 60)
+fn next_minute(now: Duration) -> Duration {
+    Duration::from_secs(((now.as_secs() + 3) / 60 + 1) * 60)
 }
 
 fn micros(at: Duration) -> u64 {

@@ -1,9 +1,11 @@
 //! A service's life: created, scaled, updated both ways, rolled back, removed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use tests::cluster::ASK;
 use tests::image::{MIMIC_CHECKED, MIMIC_CHECKED_2};
+use tests::shim::Shim;
 
 use super::{PATIENCE, Site};
 
@@ -102,7 +104,6 @@ fn update_to_a_version_that_does_not_start_pauses_and_no_replica_was_lost() {
     site.cluster.wait_healthy("web", 3, PATIENCE).expect("whole again");
 }
 
-/// Not among the tests of the engine, which every version runs: it waits for a minute.
 #[test]
 fn replica_comes_back_elsewhere_when_its_node_loses_the_engine() {
     if !tests::require::can_run("nodes: a lost engine", &tests::require::LAB) {
@@ -111,6 +112,10 @@ fn replica_comes_back_elsewhere_when_its_node_loses_the_engine() {
     let cluster = super::Cluster::start(super::Plan::lab(1, 2)).expect("a manager and two nodes");
     cluster.load_mimic().expect("the mimic's images");
     let site = Site { cluster };
+    let agent = site.node().agent();
+    agent.stop().expect("stopped");
+    agent.set_shim(Shim::create(site.cluster.dir(), agent.name()).expect("a shim"));
+    agent.start().expect("started");
     site.create("web", 2, &[]);
     let [lost, other] = [0, 1].map(|number| site.cluster.node(number).engine());
     let runs = |engine| {
@@ -127,8 +132,13 @@ fn replica_comes_back_elsewhere_when_its_node_loses_the_engine() {
     };
     tests::wait::until_true("a replica on each node", PATIENCE, is_spread).expect("spread");
     site.host().engine().kill().expect("killed");
-    tests::wait::until_true("both replicas on the other node", 2 * PATIENCE, || runs(other) == 2)
-        .expect("moved");
+    // The agent waits a minute for its engine, so its clock runs ten times as fast.
+    let (killed, clock) = (Instant::now(), agent.shim().expect("a shim"));
+    let has_moved = || {
+        clock.skip_time(9 * killed.elapsed()).expect("time passes");
+        runs(other) == 2
+    };
+    tests::wait::until_true("both replicas on the other node", PATIENCE, has_moved).expect("moved");
     // What nobody can stop holds up no release, and is not started again.
     site.ok(&["service", "update", "--timeout", "90s", "--env-add", "RELEASE=2", "web"]);
     site.host().engine().start().expect("started");

@@ -195,11 +195,13 @@ fn a_watch_that_was_quiet_for_long_outlives_its_manager() {
     /// Longer than a watch looks for a manager.
     const QUIET: Duration = Duration::from_secs(62);
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let follow = cluster.ctl().command(&["events", "--follow", "--after", "0.0"]);
+    let mut follow = cluster.ctl().command(&["events", "--follow", "--after", "0.0"]);
+    let clock = tests::shim::Shim::create(cluster.dir(), "watch").expect("a shim");
+    clock.put_under(&mut follow);
     let watch = tests::process::Process::spawn("watch", cluster.dir(), follow).expect("it starts");
     cluster.ctl().ok(&["network", "create", "before"]).expect("created");
     watch.wait_for_line("before", PATIENCE).expect("its event");
-    std::thread::sleep(QUIET);
+    clock.skip_time(QUIET).expect("time passes");
     cluster.manager(0).kill().expect("killed");
     cluster.manager(0).start().expect("started");
     cluster.ctl().ok(&["network", "create", "later"]).expect("created");
