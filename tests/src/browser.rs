@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::command::run;
 use crate::python;
 
-const SELENIUM: &str = "selenium==4.51.0";
+const SELENIUM: &str = "selenium";
 const SCRIPT: &str = "tests/tests/dashboard/browser.py";
 
 /// What a function of the script does in a browser; returns what it printed.

@@ -12,13 +12,14 @@ use crate::packages;
 
 /// For a machine whose own packages are not Debian's.
 const ARCHIVE: &str = "http://deb.debian.org/debian";
-const KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+const KEYS: &str = packages::ARCHIVE_KEYS[0].program;
 
 /// Unpacks `packages` of a suite and all that they need into `root`. None of their scripts is run.
 ///
 /// # Errors
 /// They cannot be had, or there is no disk.
 pub fn unpack(suite: &str, packages: &[&str], root: &Path) -> Result<()> {
+    packages::ensure(&packages::ARCHIVE_KEYS)?;
     let apt = root.join("apt");
     for directory in ["lists/partial", "archives/partial", "etc/preferences.d", "etc/apt.conf.d"] {
         fs::create_dir_all(apt.join(directory))?;
@@ -80,7 +81,7 @@ pub fn program(root: &Path, path: &str) -> Result<Vec<PathBuf>> {
 /// Its packages cannot be had, or the disk is full.
 pub fn system(suite: &str) -> Result<PathBuf> {
     cached("systems", suite, |root| {
-        packages::ensure(&packages::SYSTEMS)?;
+        packages::ensure(&[packages::SYSTEMS, packages::ARCHIVE_KEYS].concat())?;
         let mut make = Command::new("mmdebstrap");
         make.args(["--quiet", "--variant=essential", "--include=systemd,nftables", suite]);
         run(make.arg(root).arg(format!("deb [signed-by={KEYS}] {} {suite} main", archive()))).map(drop)

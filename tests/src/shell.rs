@@ -1,32 +1,31 @@
 //! An image with a shell and the usual small programs, for what the mimic cannot do: people who look around in a container.
 
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use crate::command::{cache, run};
+use crate::command::{cached, run};
 use crate::{debian, image};
 
 /// Its name.
 pub const SHELL: &str = "orch/shell:1";
 /// Debian's release that it is from.
 const SUITE: &str = "bookworm";
+const ARCHIVE: &str = "image.tar";
 
 /// The archive for `docker load`; made once on a machine.
 ///
 /// # Errors
 /// Debian's package cannot be had, or the disk is full.
 pub fn shell_archive() -> Result<PathBuf> {
-    let images = cache()?.join("images");
-    let archive = images.join(format!("shell-{SUITE}.tar"));
-    if archive.is_file() {
-        return Ok(archive);
-    }
-    std::fs::create_dir_all(&images)?;
-    let work = tempfile::tempdir_in(&images)?;
+    Ok(cached("images", &format!("shell-{SUITE}"), build)?.join(ARCHIVE))
+}
+
+fn build(directory: &Path) -> Result<()> {
+    let work = tempfile::tempdir_in(directory)?;
     let (root, package) = (work.path().join("root"), work.path().join("package"));
     std::fs::create_dir_all(&package)?;
     debian::unpack(SUITE, &["busybox-static"], &package)?;
@@ -44,6 +43,5 @@ pub fn shell_archive() -> Result<PathBuf> {
         symlink("busybox", root.join("bin").join(program))?;
     }
     let config = json!({ "Env": ["PATH=/bin"], "Cmd": ["sleep", "1000000"] });
-    image::archive_of(work.path(), &[json!({ "name": SHELL, "config": config })], &archive)?;
-    Ok(archive)
+    image::archive_of(work.path(), &[json!({ "name": SHELL, "config": config })], &directory.join(ARCHIVE))
 }

@@ -23,7 +23,7 @@ impl std::error::Error for Error {}
 /// A program and the package that brings it.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
-    /// As it lies in the usual places.
+    /// Its name in the usual places, or the absolute path of a file.
     pub program: &'static str,
     /// As apt knows it.
     pub package: &'static str,
@@ -60,6 +60,10 @@ pub const PACKAGING: [Wanted; 2] = [wanted("dpkg-gencontrol", "dpkg-dev"), wante
 
 /// What makes a whole system in a directory.
 pub const SYSTEMS: [Wanted; 1] = [wanted("mmdebstrap", "mmdebstrap")];
+
+/// The keys that sign Debian's archive, from which the tests' images are built; Ubuntu lacks them.
+pub const ARCHIVE_KEYS: [Wanted; 1] =
+    [wanted("/usr/share/keyrings/debian-archive-keyring.gpg", "debian-archive-keyring")];
 
 /// File systems on loop files, for the power-cut tests.
 pub const DISKS: [Wanted; 1] = [wanted("mkfs.ext4", "e2fsprogs")];

@@ -7,7 +7,7 @@ use anyhow::Result;
 use tests::command::{cached, cargo, run};
 
 /// The version that deny.toml is written for.
-const DENY_VERSION: &str = "0.19";
+const DENY_VERSION: &str = "0.19.0";
 
 /// `cargo deny`, installed on first use: conda-forge's build where the machine has micromamba, or
 /// else compiled, which takes a few minutes.
@@ -32,7 +32,7 @@ fn download(root: &Path) -> Result<()> {
 
 fn compile(root: &Path) -> Result<()> {
     let mut install = cargo();
-    install.args(["install", "--quiet", "--locked", "cargo-deny", &format!("--version=^{DENY_VERSION}")]);
+    install.args(["install", "--quiet", "--locked", "cargo-deny", &format!("--version={DENY_VERSION}")]);
     // It runs for a second: optimised, it takes three times as long to compile.
     install.arg("--debug").env("CARGO_PROFILE_DEV_DEBUG", "false");
     run(install.arg("--root").arg(root)).map(drop)

@@ -6,8 +6,7 @@ use tests::require::Need;
 
 use super::Site;
 
-/// The newest when this was written.
-const DOCKER_PY: &str = "docker==7.2.0";
+const DOCKER_PY: &str = "docker";
 
 #[test]
 fn docker_py_makes_scales_and_watches_a_service() {

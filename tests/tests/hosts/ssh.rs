@@ -13,8 +13,7 @@ use tests::require::{LAB, Need, can_run};
 use tests::site::{Site, release, version};
 use tests::wait;
 
-/// As the test of the collection has it.
-const ANSIBLE: &str = "ansible-core==2.22.1";
+const ANSIBLE: &str = "ansible-core";
 
 /// A program that says that it is of a version, and does nothing else.
 const BROKEN: &str =

@@ -11,8 +11,7 @@ use tests::image::{MIMIC_1, MIMIC_FAILING};
 use tests::python::packages;
 use tests::require::{Need, can_run};
 
-/// The newest when this was written.
-const ANSIBLE: &str = "ansible-core==2.22.1";
+const ANSIBLE: &str = "ansible-core";
 
 #[test]
 fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {

@@ -9,21 +9,14 @@ use std::time::Duration;
 use anyhow::Result;
 use tests::binaries::workspace;
 use tests::cluster::{Cluster, PATIENCE, Plan};
-use tests::command::{cache, run};
+use tests::command::{cached, run};
 use tests::shim::Shim;
 use tests::{debian, http, wait};
 
 /// The programs of Debian's package, unpacked on first use.
 fn programs() -> Result<PathBuf> {
-    let root = cache()?.join("prometheus");
-    fs::create_dir_all(&root)?;
-    let lock = fs::File::create(root.join("lock"))?;
-    lock.lock()?;
-    let programs = root.join("usr/bin");
-    if !programs.join("promtool").exists() {
-        debian::unpack("bookworm", &["prometheus"], &root)?;
-    }
-    Ok(programs)
+    let root = cached("debian", "prometheus", |root| debian::unpack("bookworm", &["prometheus"], root))?;
+    Ok(root.join("usr/bin"))
 }
 
 /// Beside a manager, whose address no other test has.

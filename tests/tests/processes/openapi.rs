@@ -13,10 +13,10 @@ use tests::require::{Need, can_run};
 
 use super::PATIENCE;
 
-/// The newest when this was written. Hypothesis chooses the requests: another version chooses others.
-const SCHEMATHESIS: &[&str] = &["schemathesis==4.32.5", "hypothesis==6.179.0"];
+/// Hypothesis chooses the requests: another version chooses others.
+const SCHEMATHESIS: &[&str] = &["schemathesis", "hypothesis"];
 /// With HTTP/2 for its clients.
-const GENERATOR: &[&str] = &["openapi-python-client==0.29.1", "h2==4.4.1"];
+const GENERATOR: &[&str] = &["openapi-python-client", "h2"];
 /// Requests of each call.
 const EXAMPLES: &str = "3";
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
