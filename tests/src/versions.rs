@@ -7,14 +7,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::command::{cached, call, run};
 use crate::debian;
 
 /// Names the version that hosts run where a test asks for none.
 pub const VARIABLE: &str = "ORCH_ENGINE";
+/// Set for the default suite, which must not depend on the [`MOVING`] suite.
+pub const STABLE_ONLY: &str = "ORCH_STABLE_ONLY";
+/// Debian's testing suite. Its packages change without notice, and previous ones are not kept.
+const MOVING: &str = "forky";
 /// The engine, and what a host's first process and the tests run there.
 const PACKAGES: [&str; 13] = [
     "docker.io",
@@ -46,8 +51,8 @@ pub struct Version {
 pub const ALL: [Version; 4] = [
     Version { name: "docker-20.10", suite: "bookworm", containerd_store: false },
     Version { name: "docker-26.1", suite: "trixie", containerd_store: false },
-    Version { name: "docker-28.5", suite: "forky", containerd_store: false },
-    Version { name: "docker-28.5-containerd", suite: "forky", containerd_store: true },
+    Version { name: "docker-28.5", suite: MOVING, containerd_store: false },
+    Version { name: "docker-28.5-containerd", suite: MOVING, containerd_store: true },
 ];
 
 impl Version {
@@ -71,12 +76,16 @@ impl Version {
 
     /// Whether the machine's own engine is of this version.
     pub fn is_machines_own(self) -> bool {
-        let own = call("dockerd", &["--version"]).unwrap_or_default();
-        own.contains(&self.name.replace("docker-", "version "))
+        static OWN: LazyLock<String> = LazyLock::new(|| call("dockerd", &["--version"]).unwrap_or_default());
+        OWN.contains(&self.name.replace("docker-", "version "))
+    }
+
+    /// Whether its packages can change without a commit of ours.
+    pub fn is_moving(self) -> bool {
+        self.suite == MOVING
     }
 
     /// A line for the summary of a run, if the suite has another engine by now than the name says.
-    /// Debian's testing suite moves on and keeps no former packages.
     pub fn note_if_moved(self) -> Option<String> {
         let words = debian::program(&self.root().ok()?, "usr/sbin/dockerd").ok()?;
         let (loader, arguments) = words.split_first()?;
@@ -98,8 +107,13 @@ impl Version {
     /// The directory with it; made on first use, within a minute.
     ///
     /// # Errors
-    /// Its packages cannot be had.
+    /// Its packages cannot be had, or they move and [`STABLE_ONLY`] is set.
     pub fn root(self) -> Result<PathBuf> {
+        ensure!(
+            !self.is_moving() || std::env::var_os(STABLE_ONLY).is_none(),
+            "{} comes from a Debian suite that moves: move this test to a lane of --full",
+            self.name
+        );
         cached("engines", self.suite, |root| {
             fetch(self.suite, root).with_context(|| format!("{} from Debian {}", self.name, self.suite))
         })

@@ -59,8 +59,6 @@ enum Command {
     Sim(sim::Options),
     /// Plants wrong variants of the code, each of which the simulator must catch
     PlantedBugs(sim::Options),
-    /// Runs the test suite as the CI does: a lane that cannot run is a failure
-    Ci,
     /// Asks the advisory database about the dependencies; needs the network
     Advisories,
     /// Writes what the three programs are made of, as CycloneDX JSON
@@ -82,7 +80,6 @@ fn main() -> ExitCode {
         Command::Storage(options) => storage::run(&options),
         Command::Sim(options) => sim::run(&options),
         Command::PlantedBugs(options) => planted::run(&options),
-        Command::Ci => test::run(&test::Options::ci()),
         Command::Advisories => advisories::run(),
         Command::Sbom(options) => sbom::run(&options),
         Command::Package(options) => package::run(&options),

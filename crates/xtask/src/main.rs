@@ -7,23 +7,36 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::thread;
+use std::time::Instant;
 
 use build::Build;
 use host_packages::{
-    ACME, BACKUPS, BROWSER, COUNTERS, DIRECTORY, DISKS, ENGINE, MAVEN, NAMES, NETWORK, PACKAGING, REGISTRY,
-    SSH, SYSTEMS, UNITS, Wanted,
+    ACME, ARCHIVE_KEYS, BACKUPS, BROWSER, DIRECTORY, DISKS, ENGINE, MAVEN, NAMES, NETWORK, PYTHON, REGISTRY,
+    UNITS, Wanted,
 };
 
 /// What the demo's hosts need.
 const FOR_DEMO: [&[Wanted]; 2] = [&ENGINE, &NETWORK];
-/// What the test suite needs.
-const FOR_TESTS: [&[Wanted]; 15] = [
-    &ENGINE, &NETWORK, &DISKS, &NAMES, &REGISTRY, &UNITS, &DIRECTORY, &COUNTERS, &MAVEN, &BROWSER,
-    &PACKAGING, &SYSTEMS, &SSH, &ACME, &BACKUPS,
+/// What the default test suite needs. The lanes of `--full` install the rest when they start.
+const FOR_TESTS: [&[Wanted]; 13] = [
+    &ENGINE,
+    &NETWORK,
+    &DISKS,
+    &NAMES,
+    &REGISTRY,
+    &UNITS,
+    &DIRECTORY,
+    &MAVEN,
+    &BROWSER,
+    &ACME,
+    &BACKUPS,
+    &PYTHON,
+    &ARCHIVE_KEYS,
 ];
 
 fn main() -> ExitCode {
-    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let begun = Instant::now();
+    let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let command = arguments.first().and_then(|argument| argument.to_str());
     let asks_for_help = arguments.iter().any(|argument| argument == "--help" || argument == "-h");
     let result = match command {
@@ -36,11 +49,11 @@ fn main() -> ExitCode {
             let needs_docker = !arguments.iter().any(|argument| argument == "--preview");
             prepare(&build::DEMO, &if needs_docker { FOR_DEMO.concat() } else { Vec::new() })
         }
-        Some("test" | "ci") if !asks_for_help => {
-            let is_quick = arguments.iter().any(|argument| argument == "--quick");
-            let what = if is_quick { "The quick part of the" } else { "The whole" };
-            println!("{what} test suite; `cargo xtask test --list` shows its parts.");
-            prepare(&build::PROGRAMS, &FOR_TESTS.concat())
+        Some("test") if !asks_for_help => {
+            println!("The test suite; `cargo xtask test --list` shows its lanes.");
+            let built = prepare(&build::PROGRAMS, &FOR_TESTS.concat());
+            arguments.push(format!("--compiled-s={}", begun.elapsed().as_secs()).into());
+            built
         }
         Some("bench") if !asks_for_help => prepare(&build::BENCH, &[]),
         _ => build::LAB.run().map(|()| &build::LAB),

@@ -101,6 +101,7 @@ fn two_services_that_want_three_of_two_devices_take_turns() {
 }
 
 #[test]
+#[ignore = "needs other versions of Docker: cargo xtask test --lane mixed-engines"]
 fn engine_that_follows_specifications_is_given_the_names() {
     if !can_run("nodes: an engine with CDI", &LAB) {
         return;

@@ -5,7 +5,7 @@ use tests::cluster::ctl::Said;
 use tests::cluster::daemon::Daemon;
 use tests::command::{finish, run};
 use tests::shim::Shim;
-use tests::versions;
+use tests::versions::{self, Version};
 
 use super::{PATIENCE, Site};
 
@@ -13,6 +13,17 @@ const DAY_S: i64 = 86_400;
 
 #[test]
 fn node_that_was_off_for_longer_than_its_certificate_lives_re_enrols_unless_it_was_removed() {
+    re_enrol(None);
+}
+
+#[test]
+#[ignore = "needs other versions of Docker: cargo xtask test --lane mixed-engines"]
+fn node_that_boots_with_a_newer_engine_re_enrols() {
+    re_enrol(Some(versions::ALL[2]));
+}
+
+/// `next_engine` is the engine that the node boots with after its longest absence.
+fn re_enrol(next_engine: Option<Version>) {
     let Some(site) = Site::with_web("re-enrolment", 1, &[]) else { return };
     let (manager, agent) = (site.cluster.manager(0), site.node().agent());
     let library = Shim::compile(site.cluster.dir()).expect("a library");
@@ -48,14 +59,16 @@ fn node_that_was_off_for_longer_than_its_certificate_lives_re_enrols_unless_it_w
     assert_eq!(scaled.code, 0, "it takes work again: {}\n{}", scaled.all(), agent.log_text());
 
     // Off again, for most of a year. Its clock starts where its battery ended, its network has other addresses, and
-    // what it boots has another engine.
+    // what it boots may have another engine.
     let host = site.host();
     host.power_off().expect("off");
     manager.stop().expect("it ends");
     later(300);
     agent.shim().expect("it has one").set_clock(0).expect("set");
     manager.start().expect("started");
-    host.upgrade_engine(versions::ALL[2]);
+    if let Some(version) = next_engine {
+        host.upgrade_engine(version);
+    }
     host.power_on().expect("on");
     let [net, lab, subnet, _] = host.address().octets();
     let address = format!("{net}.{lab}.{subnet}.200/24");

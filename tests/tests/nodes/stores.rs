@@ -47,6 +47,7 @@ fn wait_versions(cluster: &Cluster, service: &str, wanted: [&str; 2]) {
 }
 
 #[test]
+#[ignore = "needs other versions of Docker: cargo xtask test --lane mixed-engines"]
 fn image_of_no_registry_runs_on_every_node_that_has_it_whatever_its_store() {
     let Some(cluster) = start("mixed stores", 2, &MIXED) else { return };
     let ctl = cluster.ctl();
@@ -71,6 +72,7 @@ fn image_of_no_registry_runs_on_every_node_that_has_it_whatever_its_store() {
 }
 
 #[test]
+#[ignore = "needs other versions of Docker: cargo xtask test --lane mixed-engines"]
 fn strangers_image_of_the_same_name_is_never_run_and_not_even_asked_for() {
     let Some(cluster) = start("a stranger's image", 1, &CONTAINERD) else { return };
     let hub = registry::Plan { hub: true, ..registry::Plan::default() };

@@ -14,13 +14,9 @@ pub struct Choice {
     /// Only the most telling events, as the test suite has them
     #[arg(long)]
     pub short: bool,
-    /// With programs that are not optimised, as the test suite has them
+    /// Run as a test, with unoptimised programs: print times, but do not enforce their limits
     #[arg(long)]
     pub debug: bool,
-    /// Repeat an event that only took too long, until it has had so many tries: a busy machine can
-    /// make anything slow, and nothing fast. Not every scenario's events can be repeated
-    #[arg(long, default_value_t = 1)]
-    tries: u32,
 }
 
 /// Something that happens to a stage.
@@ -33,21 +29,24 @@ pub struct Event<S> {
     pub act: fn(&S) -> Result<Vec<Figure>>,
 }
 
-/// How long something took, and whether that was too long.
+/// One result of an event: a time, or a fact that is right or wrong.
 pub struct Figure {
-    told: String,
+    text: String,
     took: Duration,
-    missed: bool,
+    is_slow: bool,
+    is_wrong: bool,
 }
 
 impl Figure {
     pub fn new(what: &str, took: Duration) -> Figure {
-        Figure { told: format!("{what} {:.1} s", took.as_secs_f64()), took, missed: false }
+        Figure { text: format!("{what} {:.1} s", took.as_secs_f64()), took, is_slow: false, is_wrong: false }
     }
 
+    /// Adds a time limit. Only a benchmark run enforces the limit, because a test shares its machine
+    /// with other tests. The event must therefore also wait for its outcome, and fail without it.
     pub fn within(self, limit: Duration) -> Figure {
-        let told = format!("{} (at most {:.1})", self.told, limit.as_secs_f64());
-        Figure { told, missed: self.took > limit, ..self }
+        let text = format!("{} (at most {:.1})", self.text, limit.as_secs_f64());
+        Figure { text, is_slow: self.took > limit, ..self }
     }
 
     /// Something that may not happen at all.
@@ -57,7 +56,7 @@ impl Figure {
 
     /// Something else than a time, and whether it is as it should be.
     pub fn judged(what: String, is_right: bool) -> Figure {
-        Figure { told: what, took: Duration::ZERO, missed: !is_right }
+        Figure { text: what, took: Duration::ZERO, is_slow: false, is_wrong: !is_right }
     }
 }
 
@@ -96,38 +95,27 @@ pub fn play<S>(
     ensure!(!chosen.is_empty(), "no such event; there are\n  {}", names());
     let mut missed = 0;
     for event in chosen {
-        for left in (0..choice.tries.max(1)).rev() {
-            let cost = live_through(event).context(event.name)?;
-            if tell(event, &cost)? {
-                break;
-            }
-            if left == 0 || !was_only_slow(event, &cost) {
-                missed += 1;
-                break;
-            }
-        }
+        let cost = live_through(event).context(event.name)?;
+        let is_missed = misses(event, &cost, choice);
+        print(event, &cost, is_missed)?;
+        missed += usize::from(is_missed);
     }
     Ok(missed)
 }
 
-fn was_only_slow<S>(event: &Event<S>, cost: &Cost) -> bool {
-    let is_wrong = |figure: &Figure| figure.missed && figure.took.is_zero();
-    event.lost.is_none_or(|limit| cost.count <= limit) && !cost.figures.iter().any(is_wrong)
+fn misses<S>(event: &Event<S>, cost: &Cost, choice: &Choice) -> bool {
+    let is_missed = |figure: &Figure| figure.is_wrong || (figure.is_slow && !choice.debug);
+    event.lost.is_some_and(|limit| cost.count > limit) || cost.figures.iter().any(is_missed)
 }
 
-/// Prints what an event cost; whether that is no more than it may.
-fn tell<S>(event: &Event<S>, cost: &Cost) -> Result<bool> {
-    let mut missed = event.lost.is_some_and(|limit| cost.count > limit);
-    let mut line = format!("{:<34} {}", event.name, cost.sent);
-    for figure in &cost.figures {
-        line += &format!("; {}", figure.told);
-        missed |= figure.missed;
-    }
-    println!("{line}; load {}{}", load()?, if missed { "; MISSED" } else { "" });
-    for (after, why) in cost.lost.iter().take(if missed { 5 } else { 0 }) {
+fn print<S>(event: &Event<S>, cost: &Cost, is_missed: bool) -> Result<()> {
+    let figures: String = cost.figures.iter().map(|figure| format!("; {}", figure.text)).collect();
+    let mark = if is_missed { "; MISSED" } else { "" };
+    println!("{:<34} {}{figures}; load {}{mark}", event.name, cost.sent, load()?);
+    for (after, why) in cost.lost.iter().take(if is_missed { 5 } else { 0 }) {
         println!("    at {:.1} s: {why}", after.as_secs_f64());
     }
-    Ok(!missed)
+    Ok(())
 }
 
 /// How many programs want a core, over the last minute.
@@ -138,30 +126,22 @@ fn load() -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
-
     use super::*;
 
-    /// Of an event whose tries lose so much and have these figures.
-    fn missed(tries: Vec<(usize, Figure)>) -> usize {
-        let event = Event { name: "it", short: true, lost: Some(0), act: |(): &()| Ok(Vec::new()) };
-        let choice = Choice { only: Vec::new(), short: true, debug: true, tries: 2 };
-        let tries = RefCell::new(tries.into_iter());
-        let next = |_: &Event<()>| {
-            let (count, figure) = tries.borrow_mut().next().context("a try too many")?;
-            Ok(Cost { sent: String::new(), lost: Vec::new(), count, figures: vec![figure] })
-        };
-        play(&[event], &choice, next).unwrap()
+    /// Whether an event that lost `count` requests fails, as a benchmark and as a test.
+    fn fails(count: usize, figure: Figure) -> [bool; 2] {
+        let event = Event { name: "event", short: true, lost: Some(0), act: |(): &()| Ok(Vec::new()) };
+        let cost = Cost { sent: String::new(), lost: Vec::new(), count, figures: vec![figure] };
+        [false, true].map(|debug| misses(&event, &cost, &Choice { only: Vec::new(), short: true, debug }))
     }
 
     #[test]
-    fn only_what_took_too_long_is_tried_again() {
+    fn a_slow_event_fails_only_a_benchmark_and_a_wrong_result_fails_every_run() {
         let took =
             |seconds| Figure::new("after", Duration::from_secs(seconds)).within(Duration::from_secs(5));
-        assert_eq!(missed(vec![(0, took(1))]), 0);
-        assert_eq!(missed(vec![(0, took(9)), (0, took(1))]), 0);
-        assert_eq!(missed(vec![(0, took(9)), (0, took(9))]), 1);
-        assert_eq!(missed(vec![(1, took(9))]), 1, "something was lost");
-        assert_eq!(missed(vec![(0, Figure::wrong("two primaries".into()))]), 1);
+        assert_eq!(fails(0, took(1)), [false, false]);
+        assert_eq!(fails(0, took(9)), [true, false]);
+        assert_eq!(fails(1, took(1)), [true, true], "a request was lost");
+        assert_eq!(fails(0, Figure::wrong("two primaries".into())), [true, true]);
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::lane::{Outcome, Timing};
+use super::runner::{Outcome, Timing};
 
 /// Commands that took less are not worth a line.
 const LONG: Duration = Duration::from_secs(15);

@@ -13,7 +13,7 @@ use tests::proxy::{Proxy, Slowness};
 use tests::registry::{self, Registry};
 
 use super::super::events::Figure;
-use super::{HELD, NODES, RECOVERY, REPLICAS, SERVICE, Stage, host_of};
+use super::{NODES, RECOVERY, REPLICAS, SERVICE, Stage, host_of};
 
 /// Where managers listen.
 const MANAGER: u16 = 7420;
@@ -68,7 +68,7 @@ pub fn clock(stage: &Stage) -> Result<Vec<Figure>> {
 /// Somebody follows the logs of the service: the silent node is to be named, and its replica's successor read.
 pub fn silent(stage: &Stage) -> Result<Vec<Figure>> {
     let ((node, host), cluster) = (stage.victim(), &stage.cluster);
-    // An earlier try has taken its replica away.
+    // An earlier event may have moved the replica off this node.
     cluster.ctl().ok(&["rebalance"])?;
     let lost = cluster.tasks(SERVICE)?.into_iter().find(|task| task.node == node.name() && task.is_active());
     let lost = lost.context("a replica on every node")?;
@@ -139,12 +139,11 @@ pub fn no_names(stage: &Stage) -> Result<Vec<Figure>> {
     cluster.names().freeze()?;
     stage.leader()?.0.kill()?;
     cluster.ctl().ok(&["scale", &format!("{SERVICE}={}", REPLICAS + 1), "--detach"])?;
-    let more = cluster.wait_healthy(SERVICE, REPLICAS + 1, HELD);
+    cluster.wait_healthy(SERVICE, REPLICAS + 1, RECOVERY)?;
     let scaled = Figure::new("scaled after", began.elapsed()).within(Duration::from_secs(10));
     stage.live_with_it()?;
     cluster.names().thaw()?;
     cluster.ctl().ok(&["scale", &format!("{SERVICE}={REPLICAS}"), "--detach"])?;
-    drop(more);
     Ok(vec![scaled])
 }
 

@@ -37,9 +37,8 @@ const CONFIG: &str = "shift";
 const WRITE: Duration = Duration::from_secs(2);
 /// No event may stop writes for longer.
 const PAUSE: Duration = Duration::from_secs(3);
-/// An event lasts until so many writes were accepted, five a second at most, or for [`HELD`].
+/// A fault lasts until this many writes were accepted, five a second at most.
 const WRITES: usize = 30;
-const HELD: Duration = Duration::from_secs(20);
 /// For whatever has to come back by itself, on a busy machine.
 const RECOVERY: Duration = Duration::from_secs(120);
 /// Between two looks, each of which costs some processes; also what systemd waits before it starts a daemon again.
@@ -165,16 +164,15 @@ impl Stage {
         Ok(took)
     }
 
-    /// Lives with what is hurt, for a while.
+    /// Waits until the cluster has accepted writes while the fault lasts.
     fn live_with_it(&self) -> Result<()> {
         let began = Instant::now();
-        // That writes are not accepted is what is measured.
-        drop(wait::until_every(LOOK, "writes to be accepted", HELD, || {
+        wait::until_every(LOOK, "writes to be accepted during the fault", RECOVERY, || {
             self.start_ended().ok()?;
             let writes = self.writer.writes();
             let accepted = writes.iter().filter(|write| write.sent > began && write.answer.is_ok());
             (accepted.count() >= WRITES).then_some(())
-        }));
+        })?;
         self.start_ended()
     }
 
