@@ -1,10 +1,10 @@
 #!/bin/sh
-# calcard, a Rust library for iCalendar files: a weekly event at 08:00 in Paris, whose UNTIL is the
-# start of its third time in UTC, as RFC 5545 demands and calendar programs write it.
+# calcard expands a weekly iCalendar event at 08:00 in Paris. UNTIL is the start of the third
+# occurrence in UTC, as RFC 5545 requires.
 #
-# Guess before: three times.
-# Seen on 2026-12-30 with calcard 0.3.14: two, and no error. UNTIL is compared with the wall clock,
-# so that east of Greenwich each such series loses its last time. In London it has three.
+# Expected: three occurrences.
+# Observed with calcard 0.3.14: two occurrences, and no error. UNTIL is compared with local time, so
+# such a series loses its last occurrence east of Greenwich. In London it has three.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

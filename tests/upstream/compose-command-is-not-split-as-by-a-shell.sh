@@ -1,13 +1,13 @@
 #!/bin/sh
-# What arguments does a container get of a `command:` that is one text?
+# Docker Compose splits a `command:` string into arguments.
 #
-# Guess before: those of a shell's splitting. Between double quotes a backslash stays unless it is
-# before a quote or a backslash, and `&&` is an argument like any other, since no shell runs.
-# Seen on 2026-12-29 with Docker Compose 5.5.1: between double quotes `\n` and `\t` become a line
-# end and a tab, any other backslash is dropped (`\d+` is `d+`), and a bare `&&` ends the command:
-# all that follows is left out, without a warning.
+# Expected: shell word splitting. In double quotes a backslash is kept unless it precedes a quote or
+# a backslash, and `&&` is an ordinary argument because no shell runs.
+# Observed with Docker Compose 5.5.1: in double quotes `\n` and `\t` become a newline and a tab, and
+# any other backslash is dropped (`\d+` becomes `d+`). An unquoted `&&` ends the command: the rest
+# is dropped without a warning.
 #
-# Needs micromamba and python3; installs into a temporary folder.
+# Requires micromamba and python3; installs into a temporary directory.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

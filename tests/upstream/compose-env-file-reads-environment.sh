@@ -1,12 +1,12 @@
 #!/bin/sh
-# What does ${NAME} mean in a service's env_file, when the line above sets NAME and so does `environment:`?
+# A service's env_file uses ${NAME}. Both an earlier line of the file and `environment:` set NAME.
 #
-# Guess before: the line above, or a variable of the project; `environment:` is laid on top afterwards and is not seen.
-# Seen on 2026-12-26 with Docker Compose 5.5.1: `environment:` is seen and beats the line above, and the project's .env
-# beats both, although the container gets the value of `environment:`. A URL that is put together in an env_file can so
-# name another host than the variable beside it.
+# Expected: the earlier line or a project variable is used; `environment:` is applied afterwards.
+# Observed with Docker Compose 5.5.1: `environment:` overrides the earlier line, and the project's
+# .env overrides both, although the container gets the value from `environment:`. A URL built in an
+# env_file can therefore name a different host than the variable next to it.
 #
-# Needs micromamba; installs into a temporary folder.
+# Requires micromamba; installs into a temporary directory.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -1,11 +1,11 @@
 #!/bin/sh
-# /run/reboot-required on Debian: who writes it when another kernel is installed?
+# A new kernel package is installed on Debian.
 #
-# Guess before: the kernel's package, as it seems to on Ubuntu; tools that reboot hosts in turn look for that file alone.
-# Seen on 2026-12-24 with linux-image-cloud-amd64 6.1.195-1 of Debian 12: nobody does. The file comes from a hook of unattended-upgrades
-# 2.9.1+nmu3, which a server need not have. So a patched host says nothing and goes on with the old kernel; a kernel in /boot that is
-# younger than the last start says it on every system.
-# Needs root and mmdebstrap.
+# Expected: the package creates /run/reboot-required, the file that reboot tools check.
+# Observed with linux-image-cloud-amd64 6.1.195-1 (Debian 12): the file is not created. It comes
+# from a hook of unattended-upgrades 2.9.1+nmu3, which a server may not have.
+#
+# Requires root and mmdebstrap.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -1,10 +1,10 @@
 #!/bin/sh
-# A program of `docker exec` writes more than its reader takes at once: does the reader get all of it?
+# A `docker exec` process writes faster than its client reads.
 #
-# Guess before: as through a pipe, the reader gets every byte however slow it is, or an error.
-# Seen on 2027-01-01 with Docker of Debian, 20.10.24 and 28.5.2: where the program ends while the
-# reader pauses for some seconds, up to some hundred kB at the end are missing, and the exit code is 0.
-# A dump into a slow disk, network or compressor is cut short in silence. Without a pause all arrives.
+# Expected: the client gets every byte or an error, as with a pipe.
+# Observed with Docker 20.10.24 and 28.5.2: if the process exits while the client pauses for a few
+# seconds, up to several hundred kB at the end are lost and the exit code is 0. Without a pause all
+# output arrives.
 . "$(dirname "$0")/engine.sh"
 
 # Sizes are tried side by side, since it depends on the buffers on the way which of them end in the pause.

@@ -1,9 +1,10 @@
 #!/bin/sh
-# `logs --follow` is still reading 20,000 older lines when the container prints 1,000 more and ends.
+# `docker logs --follow` is still reading 20,000 older lines when the container prints 1,000 more
+# and exits.
 #
-# Guess before: the follower gets every line, and then the end of the stream, on every version.
-# Seen on 2026-12-28 with Docker of Debian: 20.10.24 ends the stream without an error after the lines
-# that were there when it was opened; 28.5.2 sends all. A reading without `--follow` has all in both.
+# Expected: the stream ends after the last line.
+# Observed with Docker 20.10.24: the stream ends without an error after the lines that existed when
+# it was opened. Docker 28.5.2 sends all lines. Without `--follow`, both return all lines.
 . "$(dirname "$0")/engine.sh"
 
 followed() { # NAME

@@ -1,10 +1,10 @@
 #!/bin/sh
-# A container prints 60,000 numbered lines into a log of two files of 1 MB. Its follower is held up
-# from the first line until the last is written, so the engine drops files that it has not sent.
+# A container prints 60,000 numbered lines into a log of two 1 MB files. `docker logs --follow` is
+# blocked until the last line is written, so the engine rotates away files that it has not sent.
 #
-# Guess before: a follower that was overtaken gets an error, as a watch of etcd or Kubernetes does.
-# Seen on 2026-12-28 with Docker of Debian: 20.10.24 and 28.5.2 go on with the files that are left
-# (8,150 and 7,017 lines came) and end without an error. Nothing in the stream marks the gap.
+# Expected: the client gets an error, as a lagging etcd or Kubernetes watch does.
+# Observed with Docker 20.10.24 and 28.5.2: the stream continues with the remaining files and ends
+# without an error. Nothing marks the gap.
 . "$(dirname "$0")/engine.sh"
 
 followed() { # NAME

@@ -1,10 +1,9 @@
 #!/bin/sh
-# docker-java with the three files of DOCKER_CERT_PATH, on a Java that speaks TLS 1.3: which versions
-# does it offer?
+# docker-java loads the three files in DOCKER_CERT_PATH on a JVM that supports TLS 1.3.
 #
-# Guess before: those of its Java, as the docker program offers those of its Go.
-# Seen on 2027-01-04 with docker-java 3.7.1 on OpenJDK 17: Java's own "[TLSv1.3, TLSv1.2]", and
-# docker-java's "[TLSv1.2]". So it cannot reach an endpoint that takes only TLS 1.3.
+# Expected: the client offers the JVM's TLS versions.
+# Observed with docker-java 3.7.1 on OpenJDK 17: the JVM offers TLS 1.3 and 1.2, docker-java only
+# TLS 1.2. It cannot connect to an endpoint that requires TLS 1.3.
 . "$(dirname "$0")/docker-java.sh"
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=finding -keyout key.pem -out cert.pem 2>openssl.log
 cp cert.pem ca.pem

@@ -1,10 +1,11 @@
 #!/bin/sh
-# docker-java reads a service whose container has `Groups`, a list of texts in the Engine API.
+# docker-java parses a service whose container spec has `Groups`, a list of strings in the Engine
+# API.
 #
-# Guess before: it reads every list that the API describes, an empty one at least.
-# Seen on 2027-01-04 with docker-java 3.7.1: without the field "read"; with an empty list and with
-# one group "MismatchedInputException". Its model has one text there. Swarm leaves an empty list out,
-# which hides this until a service has a group.
+# Expected: the list is parsed, at least when it is empty.
+# Observed with docker-java 3.7.1: MismatchedInputException for an empty list and for one group,
+# because its model has a single string there. Swarm omits an empty list, which hides the bug until
+# a service has a group.
 . "$(dirname "$0")/docker-java.sh"
 cat > Read.java <<'END'
 import com.github.dockerjava.api.model.Service;

@@ -1,6 +1,5 @@
-# Sourced by the scripts beside it: docker-java 3.7.1 of Maven Central, in a folder of its own that
-# becomes the working directory. `run FILE ARGUMENTS` runs a Java source with it.
-# Needs Maven and Java 17; removes what it made.
+# Helper, sourced by the docker-java scripts: downloads docker-java 3.7.1 into a temporary working
+# directory. `run FILE ARGS...` runs a Java source file with it. Requires Maven and Java 17.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -1,9 +1,9 @@
 #!/bin/sh
-# With `live-restore` a container outlives a restart of dockerd. Is its health check still run?
+# With `live-restore`, a container with a health check survives a restart of dockerd.
 #
-# Guess before: yes; the engine takes the container up again with all that it has.
-# Seen on 2027-01-01 with Docker of Debian: 20.10.24 never runs it again, and goes on saying
-# `healthy` of a container whose check would fail. 28.5.2 runs it, and says `unhealthy`.
+# Expected: the health check keeps running.
+# Observed with Docker 20.10.24: the check never runs again, and a container whose check would fail
+# stays `healthy`. Docker 28.5.2 runs the check and reports `unhealthy`.
 . "$(dirname "$0")/engine.sh"
 
 health() { # NAME

@@ -1,10 +1,9 @@
 #!/bin/sh
-# `docker load` of a sound archive whose layer has 64 MiB when it is unpacked, onto a disk of 32 MiB.
+# `docker load` unpacks a valid archive with a 64 MiB layer onto a 32 MiB disk.
 #
-# Guess before, from Docker's source: the classic store ends with 1; containerd's prints "Error
-# unpacking image" among the names and ends with 0.
-# Seen on 2027-01-04 with Docker 28.5.2 of Debian: so it is. containerd's store says "Loaded image"
-# first, and lists the image afterwards.
+# Expected: exit code 1.
+# Observed with Docker 28.5.2: the classic image store exits with 1. The containerd image store
+# prints "Loaded image", then "Error unpacking image", exits with 0 and lists the image.
 [ "${1-}" = apart ] || exec unshare --mount sh "$0" apart
 . "$(dirname "$0")/engine.sh"
 

@@ -1,11 +1,11 @@
 #!/bin/sh
-# A container ends with code 3 while containerd is away for 25 s. What does Docker say when
-# containerd is back?
+# A container exits with code 3 while containerd is down for 25 s.
 #
-# Guess before: the container's shim has kept the end, so Docker says `exited` with 3 in seconds.
-# Seen on 2027-01-01 with Docker of Debian, 20.10.24 and 28.5.2: it is `running` 40 s later, with
-# the id of a process that is gone. `docker stop` ends that, with the events of any stop. 20.10 then
-# has the true code; 28.5 says 0, as if it had ended well.
+# Expected: the shim keeps the exit status, so Docker reports `exited` with code 3 soon after
+# containerd returns.
+# Observed with Docker 20.10.24 and 28.5.2: 40 s later the container is still `running`, with the
+# PID of a process that no longer exists. After `docker stop`, 20.10 reports the real exit code and
+# 28.5 reports 0.
 . "$(dirname "$0")/engine.sh"
 
 ends() { # NAME

@@ -1,10 +1,9 @@
 #!/bin/sh
-# One archive, loaded into two engines, has two image ids: what says whether two nodes run the same image?
+# One image archive is loaded into two engines with different image stores.
 #
-# Guess before: `docker load` gives the same id everywhere, since an image's id is the digest of its configuration.
-# Seen on 2026-12-22 with Docker 26.1.5 (classic store) and 28.5.2 (containerd's store) of Debian: the second one's id is the
-# digest of the manifest. So a service cannot be pinned to an id across engines, and a newly installed Docker 29, which has that
-# store by default, calls every image something else than its neighbours.
+# Expected: the same image ID on both: the digest of the image configuration.
+# Observed with Docker 26.1.5 (classic store) and 28.5.2 (containerd store): the containerd store
+# uses the manifest digest as the ID, so one ID cannot pin an image across engines.
 . "$(dirname "$0")/engine.sh"
 
 engine classic trixie 26.1.5+dfsg1-9+deb13u1+b1 classic

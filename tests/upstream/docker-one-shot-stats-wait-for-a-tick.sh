@@ -1,10 +1,10 @@
 #!/bin/sh
-# `stats?stream=false&one-shot=true` is "a single stat instead of waiting for 2 cycles". How long
-# do eight of them take, one after the other?
+# Eight `stats?stream=false&one-shot=true` requests are sent, first sequentially and then
+# concurrently.
 #
-# Guess before: some milliseconds each, as reading a control group does.
-# Seen on 2027-01-02 with Docker of Debian: 20.10.24 answers at the next tick of its collector, so
-# one a second; eight that are asked together take two ticks at most. 28.5.2 answers at once.
+# Expected: a few milliseconds each, like reading a cgroup.
+# Observed with Docker 20.10.24: each response waits for the collector's next tick, once per second;
+# eight concurrent requests take at most two ticks. Docker 28.5.2 responds immediately.
 . "$(dirname "$0")/engine.sh"
 
 speed() { # NAME

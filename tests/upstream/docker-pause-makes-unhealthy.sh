@@ -1,10 +1,9 @@
 #!/bin/sh
-# What is the health of a container during and after `docker pause`, when no check has failed?
+# A healthy container is paused with `docker pause`, then unpaused.
 #
-# Guess before: checks are suspended, and the last verdict stays: healthy.
-# Seen on 2026-12-29 with Docker of Debian, 20.10.24 and 28.5.2: it is `unhealthy` with no failure
-# counted, no `health_status` event says so, and it stays so after `docker unpause` until the next
-# check. Whoever restarts what is unhealthy restarts a container that was paused for a moment.
+# Expected: health checks are suspended and the status stays `healthy`.
+# Observed with Docker 20.10.24 and 28.5.2: the status is `unhealthy` with a failing streak of 0
+# until the first check after `docker unpause`. No `health_status` event is sent.
 . "$(dirname "$0")/engine.sh"
 
 health() { # NAME

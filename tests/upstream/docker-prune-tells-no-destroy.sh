@@ -1,9 +1,9 @@
 #!/bin/sh
-# Which events tell that `docker volume prune` has removed a volume?
+# `docker volume prune` removes a volume while a client watches events.
 #
-# Guess before: `destroy` for each volume, as `docker volume rm` sends it, and `prune` at the end.
-# Seen on 2026-12-31 with Docker of Debian: 28.5.2 does so. 20.10.24 sends only `prune`, which names
-# no volume, so a list that follows `create` and `destroy` keeps volumes that are gone.
+# Expected: a `destroy` event for each volume, as with `docker volume rm`, then `prune`.
+# Observed with Docker 20.10.24: only `prune`, which names no volume. Docker 28.5.2 behaves as
+# expected.
 . "$(dirname "$0")/engine.sh"
 
 events() { # NAME FLAGS...

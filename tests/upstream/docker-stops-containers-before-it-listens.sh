@@ -1,11 +1,9 @@
 #!/bin/sh
-# dockerd is killed, without `live-restore`, while a job runs that ends with 0 when it is told to
-# stop. What can a client learn of that job from the next dockerd?
+# dockerd is killed, without `live-restore`, while a job runs that exits with 0 on its stop signal.
 #
-# Guess before: it is found with 137 or 255, as after a power cut.
-# Seen on 2027-01-01 with Docker 20.10.24 and 28.5.2 of Debian: the next dockerd stops it before it
-# listens. Its state is that of a job that has done its work: code 0 and no error. Only a query for
-# past events shows the signal.
+# Expected: the next dockerd reports exit code 137 or 255, as after a power loss.
+# Observed with Docker 20.10.24 and 28.5.2: the next dockerd stops the job before it opens its
+# socket. The job looks complete, with exit code 0 and no error. Only past events show the signal.
 . "$(dirname "$0")/engine.sh"
 
 job() { # NAME

@@ -1,10 +1,9 @@
 #!/bin/sh
-# What becomes of a running container when dockerd, with `live-restore`, is restarted with the other
-# image store?
+# dockerd, with `live-restore`, is restarted with the other image store while a container runs.
 #
-# Guess before: it is listed still, or it is ended, since the engine can no longer look after it.
-# Seen on 2026-12-30 with Docker 28.5.2 of Debian: `docker ps --all` has nothing, the container goes
-# on writing to its volume, and the engine starts a second one of the same name on that volume.
+# Expected: the container is still listed, or is stopped.
+# Observed with Docker 28.5.2: `docker ps --all` lists nothing, the container keeps writing to its
+# volume, and the engine starts a second container with the same name and volume.
 . "$(dirname "$0")/engine.sh"
 
 restart() { # CONTAINERD'S STORE: true or false

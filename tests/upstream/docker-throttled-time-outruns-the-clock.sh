@@ -1,10 +1,9 @@
 #!/bin/sh
-# A container with `--cpus 0.1` and two busy processes, on at least two idle cores. How much does
-# `throttled_time` of its stats, "aggregate time the container was throttled for", grow in a second?
+# A container with `--cpus 0.1` runs two busy processes on at least two idle cores.
 #
-# Guess before: by 0.95 s; it is a share of the time that passes.
-# Seen on 2027-01-02 with Docker 28.5.2 of Debian: by more than a second and a half, as each core
-# counts by itself. `throttled_periods` grows no faster than `periods`.
+# Expected: `throttled_time` in its stats grows by 0.95 s per second.
+# Observed with Docker 28.5.2: it grows by more than 1.5 s per second, because each core counts
+# separately. `throttled_periods` never grows faster than `periods`.
 . "$(dirname "$0")/engine.sh"
 
 engine new forky 28.5.2+dfsg4-5 classic

@@ -1,7 +1,8 @@
-# Sourced by the scripts beside it: Docker Engines out of Debian's packages, in namespaces of their own.
+# Helper, sourced by the Docker scripts: runs engines from Debian's packages in separate namespaces.
 #
-# `engine NAME SUITE VERSION STORE` starts one and waits for it, `on NAME WORDS...` is docker's client for it. Needs root, apt and that
-# client, installs nothing, and removes what it made.
+# `engine NAME SUITE VERSION STORE` starts an engine and waits for it; `on NAME ARGS...` runs the
+# docker client against it. Requires root, apt and the docker client. Installs nothing and cleans up
+# on exit.
 
 set -eu
 [ "$(id -u)" = 0 ] || { echo "needs root"; exit 2; }

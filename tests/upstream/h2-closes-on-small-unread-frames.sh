@@ -1,11 +1,11 @@
 #!/bin/sh
-# h2, the HTTP/2 of hyper and tonic: a client streams log lines, one in each frame, to a server
-# whose reader pauses. The client stays within the windows that the server gave it.
+# An h2 client streams one log line per frame to a server that pauses reading. The client stays
+# within its flow-control windows.
 #
-# Guess before: flow control makes the client wait, and every line arrives after the pause.
-# Seen on 2026-12-28 with h2 0.4.20 and hyper's windows of 1 MiB: with lines of 100 bytes the server
-# ends the whole connection with ENHANCE_YOUR_CALM; lines of 300 bytes all arrive. Unread frames
-# below 256 bytes count against a budget, for which hyper 1.12 and tonic 0.14 have no setting.
+# Expected: flow control blocks the client, and every line arrives after the pause.
+# Observed with h2 0.4.20 and hyper's 1 MiB windows: with 100-byte lines the server closes the
+# connection with ENHANCE_YOUR_CALM; 300-byte lines all arrive. Unread frames below 256 bytes count
+# against a budget that hyper 1.12 and tonic 0.14 do not expose.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

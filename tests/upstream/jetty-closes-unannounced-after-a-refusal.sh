@@ -1,11 +1,12 @@
 #!/bin/sh
-# A servlet answers a POST of 300 kB with 403 and flushes that, without reading the body. The client
-# has sent all of it. Can the connection carry another request?
+# A servlet answers a 300 kB POST with 403 and flushes the response without reading the body. The
+# client has sent the whole body.
 #
-# Guess before: yes, or the answer says `Connection: close`.
-# Seen on 2027-01-04: Tomcat 10.1.34 says nothing and keeps the connection ("403 unannounced kept").
-# Jetty 12.0.16 says nothing and closes it ("403 unannounced closed"), so a pool hands it to the next
-# request. Needs Maven, Java 17 and Python.
+# Expected: the connection stays open, or the response has `Connection: close`.
+# Observed with Jetty 12.0.16: the connection is closed without that header, so a pool reuses it for
+# the next request. Tomcat 10.1.34 keeps it open.
+#
+# Requires Maven, Java 17 and Python.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'kill "${server:-}" 2>/dev/null; rm -rf "$work"' EXIT

@@ -1,10 +1,10 @@
 #!/bin/sh
-# A commit waits on a semi-synchronous primary that has no replica. Then a replica comes that has the
-# commit already, as one does that was made from a dump, and follows by GTID from behind it.
+# A commit waits on a semi-synchronous primary without replicas. A replica that already has the
+# commit, as after loading a dump, then connects by GTID.
 #
-# Guess before: the commit returns, since a connected replica has it.
-# Seen on 2026-12-29 with MariaDB 10.11 of Debian 12: it goes on waiting, though the primary counts
-# the replica as a client. It returns when anything later is written, even a statement without effect.
+# Expected: the commit returns, because a connected replica has it.
+# Observed with MariaDB 10.11 (Debian 12): the commit keeps waiting, although the primary counts the
+# replica. It returns after any later write, even a statement without effect.
 set -eu
 [ "$(id -u)" = 0 ] || { echo "needs root"; exit 2; }
 [ -n "${INSIDE:-}" ] || {

@@ -1,11 +1,11 @@
 #!/bin/sh
-# nft: one script lists a chain of each of two tables, as a program would that looks for Docker's
-# jumps in `filter` and `nat`. Needs root; the rules are in a network namespace of its own.
+# One nft script lists a chain in each of two tables, `filter` and `nat`.
 #
-# Guess before: it prints both chains, as two calls do.
-# Seen on 2027-01-03 with nftables 1.0.6 of Debian 12: "Error: No such file or directory" at the
-# name of the first table, which is there; exit code 1. Each line alone succeeds. A caller that
-# takes the error for "no such rules" raises a false alarm, and one that ignores it sees nothing.
+# Expected: both chains are printed, as with two calls.
+# Observed with nftables 1.0.6 (Debian 12): "Error: No such file or directory" for the first table,
+# which exists, and exit code 1. Each line succeeds alone.
+#
+# Requires root; uses its own network namespace.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

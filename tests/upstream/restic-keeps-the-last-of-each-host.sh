@@ -1,10 +1,9 @@
 #!/bin/sh
-# `restic forget --keep-last 1`: how many snapshots of one directory are left?
+# `restic forget --keep-last 1` runs on snapshots of one directory made by two hosts.
 #
-# Guess before: one, the newest.
-# Seen on 2026-12-24 with restic 0.14.0 of Debian 12: two, the newest of each machine that ever made one, since snapshots count by host
-# and path. So what was backed up before data moved to another machine is kept for ever, and the repository grows with each move.
-# `--group-by ''` counts them together.
+# Expected: only the newest snapshot remains.
+# Observed with restic 0.14.0 (Debian 12): the newest snapshot of each host remains, because
+# snapshots are grouped by host and path. `--group-by ''` counts them together.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

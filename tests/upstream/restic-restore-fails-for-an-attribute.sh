@@ -1,10 +1,10 @@
 #!/bin/sh
-# A file has the attribute `security.NTACL`, as those of a Samba server have.
-# Root without CAP_SYS_ADMIN restores it. What comes back?
+# Root without CAP_SYS_ADMIN restores a file with the extended attribute `security.NTACL`, which
+# Samba sets.
 #
-# Guess before: all versions do the same, and the file's other attributes come back.
-# Seen on 2027-01-04: restic 0.14.0 ends with 0 and says nothing, 0.18.0 ends with 1. Both leave out
-# the attributes that follow the refused one. They come back with `--exclude-xattr` of 0.18.
+# Expected: all versions behave alike and restore the file's other attributes.
+# Observed with restic 0.14.0 and 0.18.0: 0.14.0 exits with 0 silently, 0.18.0 exits with 1. Both
+# skip the attributes after the rejected one. `--exclude-xattr` in 0.18 restores them.
 . "$(dirname "$0")/restic.sh"
 
 mkdir data

@@ -1,9 +1,9 @@
 #!/bin/sh
-# `restic snapshots` of a REST repository on a port where nothing listens. When does it end?
+# `restic snapshots` uses a REST repository on a closed port.
 #
-# Guess before: at once, with "connection refused".
-# Seen on 2027-01-02: so it does with restic 0.14.0. After 30 s 0.18.0 is still trying, and the
-# cause is only in its lines about each retry.
+# Expected: an immediate "connection refused" error.
+# Observed with restic 0.18.0: it is still retrying after 30 s, and only the retry messages name the
+# cause. restic 0.14.0 behaves as expected.
 . "$(dirname "$0")/restic.sh"
 
 refused() { # PROGRAM

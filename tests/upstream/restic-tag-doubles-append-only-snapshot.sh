@@ -1,11 +1,10 @@
 #!/bin/sh
-# `restic tag` against an append-only server: what becomes of the snapshot?
+# `restic tag` runs against an append-only server.
 #
-# Guess before: it is refused with an error, and the snapshot stays as it was.
-# Seen on 2026-12-30 with restic 0.14.0 and rclone 1.60.1 of Debian 12: restic tries for about 45 s to
-# remove the old snapshot and ends with exit code 0. Both are listed then: the old one without the
-# tag, and a copy with it whose `original` names the old one. So a tag that marks a snapshot as bad
-# leaves one beside it that looks good.
+# Expected: an error, and an unchanged snapshot.
+# Observed with restic 0.14.0 and rclone 1.60.1 (Debian 12): restic tries to remove the old snapshot
+# for about 45 s, then exits with 0. Both snapshots are listed: the old one without the tag, and a
+# tagged copy whose `original` names the old one.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'kill "${server:-}" 2>/dev/null; rm -rf "$work"' EXIT

@@ -1,8 +1,8 @@
 #!/bin/sh
-# `restic tag` gets its lock but cannot write the snapshot with the new tag. How does it end?
+# `restic tag` acquires its lock but cannot write the tagged snapshot.
 #
-# Guess before: with code 1.
-# Seen on 2027-01-04 with restic 0.14.0 and 0.18.0: with code 0, and the snapshot has no tag.
+# Expected: exit code 1.
+# Observed with restic 0.14.0 and 0.18.0: exit code 0, and the snapshot has no tag.
 . "$(dirname "$0")/restic.sh"
 
 "$old" --no-cache -r repository init > /dev/null

@@ -1,12 +1,10 @@
 #!/bin/sh
-# The directory of a repository is away for a moment during a backup, as a share that is mounted
-# anew. How does the backup end, and what does `forget --prune` do afterwards?
+# The repository directory disappears briefly during a backup, as when a share is remounted.
 #
-# Guess before: the backup fails, or waits until the directory is back. A prune that finds damage
-# changes nothing.
-# Seen on 2027-01-05 with restic 0.14.0 and 0.18.0: the backup makes the directories anew, leaves
-# data in them and ends with code 0; the repository lacks that data. `forget --prune` fails, after it
-# has removed the older, whole snapshot. `prune --dry-run` fails for the same reason beforehand.
+# Expected: the backup fails or waits, and a prune that finds damage changes nothing.
+# Observed with restic 0.14.0 and 0.18.0: the backup recreates the directories, writes data there
+# and exits with 0; the repository lacks that data. `forget --prune` fails after it has removed the
+# older, intact snapshot. `prune --dry-run` detects the damage beforehand.
 . "$(dirname "$0")/restic.sh"
 
 code() { "$@" > /dev/null 2>&1 && echo 0 || echo $?; }

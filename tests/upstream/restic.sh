@@ -1,5 +1,5 @@
-# Sourced by the scripts beside it: `$old` and `$new` are restic 0.14.0 of Debian 12 and 0.18.0 of
-# Debian 13, in a folder that is removed at the end.
+# Helper, sourced by the restic scripts: `$old` is restic 0.14.0 (Debian 12) and `$new` is 0.18.0
+# (Debian 13), in a temporary directory.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

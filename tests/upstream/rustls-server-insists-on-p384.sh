@@ -1,10 +1,11 @@
 #!/bin/sh
-# rustls with ring and its default groups, as a server. A client sends a key of X25519 and also
-# names P-256 and P-384, as browsers and OpenSSL do. Which group do they agree on?
+# A rustls server uses ring and its default groups. The client sends an X25519 key share and also
+# offers P-256 and P-384, as browsers and OpenSSL do.
 #
-# Guess before: X25519 in one round trip, in every patch release of 0.23.
-# Seen on 2027-01-08: so with 0.23.46. 0.23.49 asks again, for P-384, wherever that stands in the
-# server's own list. A proxy then needs four times the processor's time for a new connection.
+# Expected: X25519 in one round trip, in every 0.23 release.
+# Observed with rustls 0.23.49: the server sends a HelloRetryRequest for P-384, whatever its
+# position in the server's list. A new connection then costs a proxy four times the CPU time. rustls
+# 0.23.46 behaves as expected.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -1,11 +1,10 @@
 #!/bin/sh
-# sled writes a snapshot of its index whenever it opens a database that has changed: under another
-# name first, and then renamed. One opening fails on a full disk. Does the next one work when there
-# is room again?
+# When sled opens a changed database, it writes an index snapshot under a temporary name and renames
+# it. One open fails on a full disk.
 #
-# Guess before: yes; that is what the other name is for.
-# Seen on 2027-01-01 with sled 0.34.7: no. It takes the unfinished file for its newest snapshot and
-# reports corruption, for ever. Without that file the database opens, with all of its data.
+# Expected: the next open succeeds once space is available.
+# Observed with sled 0.34.7: every later open reads the unfinished file as the newest snapshot and
+# reports corruption. Without that file the database opens with all its data.
 set -eu
 [ "$(id -u)" = 0 ] || { echo "needs root"; exit 2; }
 work=$(mktemp -d /var/tmp/finding.XXXXXX)

@@ -1,10 +1,10 @@
 #!/bin/sh
-# Does WildFly stop when a container engine asks it to?
+# WildFly's `standalone.sh` runs as PID 1 and receives SIGTERM.
 #
-# Guess before: yes, `standalone.sh` is its start script, and hands the signal on or ends by it.
-# Seen on 2026-12-23 with WildFly 26.1.3.Final and OpenJDK 17: as the first process of a container the script takes no notice of
-# SIGTERM, so that each stop lasts for the whole grace period and ends in a kill. With LAUNCH_JBOSS_IN_BACKGROUND=true it hands the
-# signal on and ends within seconds.
+# Expected: the script forwards the signal or exits.
+# Observed with WildFly 26.1.3.Final and OpenJDK 17: the script ignores SIGTERM, so each stop takes
+# the whole grace period and ends with SIGKILL. With LAUNCH_JBOSS_IN_BACKGROUND=true it forwards the
+# signal and exits within seconds.
 . "$(dirname "$0")/wildfly.sh"
 
 after_stop() { # SECONDS

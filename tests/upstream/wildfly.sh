@@ -1,7 +1,7 @@
-# Sourced by the scripts beside it: a WildFly of Maven Central, unpacked into a folder of its own.
+# Helper, sourced by the WildFly script: unpacks WildFly into a temporary directory.
 #
-# `wildfly VARIABLES...` starts it as the first process of a namespace, as an engine does, and waits until it is up; `$first` is that
-# process. Needs root, Maven, unzip and Java 17; removes what it made.
+# `wildfly VARIABLES...` starts WildFly as PID 1 of a namespace and waits until it is up; `$first`
+# is that process. Requires root, Maven, unzip and Java 17.
 
 set -eu
 [ "$(id -u)" = 0 ] || { echo "needs root"; exit 2; }
