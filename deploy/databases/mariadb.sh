@@ -109,7 +109,8 @@ SQL
     own -e 'START SLAVE'
     until written=$(primary -e 'SELECT @@gtid_binlog_pos') && has_applied "$written"; do sleep 1; done
     touch /tmp/caught-up
-    # A commit that it had before it connected is never acknowledged, and waits until a later one is.
+    # The secondary never acknowledges a commit that it had before it connected. A later write
+    # releases that commit (tests/upstream/mariadb-commit-waits-for-replica-that-has-it.sh).
     while sleep 5; do
         case $(primary -e "SHOW STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'" 2>/dev/null) in
         *[1-9]*) primary -e 'DROP VIEW IF EXISTS mysql.no_such_view' || : ;;

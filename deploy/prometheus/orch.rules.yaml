@@ -164,7 +164,8 @@ groups:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} uses more than 95 % of its memory limit.
           runbook: docs/monitoring.md#orchmemorynearlimit
       - alert: OrchThrottled
-        # Not by seconds, which each core counts by itself.
+        # Uses periods because throttled seconds are summed over cores
+        # (tests/upstream/docker-throttled-time-outruns-the-clock.sh).
         expr: max by (service, slot) (rate(orch_task_cpu_throttled_periods_total[10m]) / rate(orch_task_cpu_periods_total[10m])) > 0.25
         for: 10m
         labels: { severity: warning }

@@ -27,7 +27,7 @@ const GATHERED: usize = 32 << 10;
 
 /// Bytes. h2 ends a connection when some thousand shorter frames lie unread, long before flow
 /// control would make the sender wait: log lines behind a pager are enough
-/// (`findings/h2-closes-on-small-unread-frames.sh`).
+/// (`tests/upstream/h2-closes-on-small-unread-frames.sh`).
 const MIN_FRAME: usize = 256;
 /// The field of the padding. No message has it, so readers of every version skip it.
 const PADDING_FIELD: u32 = 2_047;

@@ -50,8 +50,8 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(10);
 const GRACE: Duration = Duration::from_millis(1_500);
 
 /// Two seconds after a program's end the engine drops what it could not pass on, and tells nobody
-/// (`findings/docker-exec-drops-the-end-of-output.sh`). So while its reader is behind, the engine
-/// is asked so often whether it has ended. No answer within the same time counts as an end.
+/// (`tests/upstream/docker-exec-drops-the-end-of-output.sh`). So while its reader is behind, the
+/// engine is asked so often whether it has ended. No answer within the same time counts as an end.
 const END_SEEN_WITHIN: Duration = Duration::from_millis(250);
 /// Bytes that are then read ahead: more than the pipes and sockets on the way hold.
 const READ_AHEAD: usize = 1 << 20;

@@ -3,10 +3,10 @@
 //! These lose lines in two ways, both without an error, so the log is opened again where it was:
 //!
 //! - Docker 20.10 ends a follower that is behind when the container stops
-//!   (`findings/docker-follower-ends-with-container.sh`).
+//!   (`tests/upstream/docker-follower-ends-with-container.sh`).
 //! - At the end of a rotated file a follower goes on with the newest one, and skips those between
-//!   (`findings/docker-follower-skips-rotated-files.sh`). No answer of the engine shows that, but
-//!   the age of its files does, where they are on this machine.
+//!   (`tests/upstream/docker-follower-skips-rotated-files.sh`). No answer of the engine shows that,
+//!   but the age of its files does, where they are on this machine.
 
 use std::{
     path::PathBuf,

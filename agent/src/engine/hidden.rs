@@ -1,7 +1,7 @@
 //! Containers that run although their engine does not list them: with `live-restore` they outlive a
 //! restart of dockerd with another image store or data root
-//! (`findings/docker-store-change-hides-running-containers.sh`). Taken for gone, each would get a
-//! successor on the same volumes.
+//! (`tests/upstream/docker-store-change-hides-running-containers.sh`). Taken for gone, each would
+//! get a successor on the same volumes.
 
 use std::{fs, path::Path};
 

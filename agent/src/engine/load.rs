@@ -49,7 +49,7 @@ impl Engine {
             // Such as "Loaded image: lab/web:1".
             let said = step.stream.unwrap_or_default();
             // The containerd image store says this among the names, and reports no error
-            // (`findings/docker-load-ends-well-on-a-full-disk.sh`).
+            // (`tests/upstream/docker-load-ends-well-on-a-full-disk.sh`).
             if said.starts_with("Error unpacking image ") {
                 return Err(said.trim().to_owned());
             }

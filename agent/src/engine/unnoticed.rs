@@ -1,7 +1,7 @@
 //! What an engine does not notice. A container that ends while containerd is away for long "runs"
-//! until somebody stops it (`findings/docker-misses-an-end-without-containerd.sh`), and Docker
-//! 20.10 checks none that has outlived its restart
-//! (`findings/docker-live-restore-ends-health-checks.sh`).
+//! until somebody stops it (`tests/upstream/docker-misses-an-end-without-containerd.sh`), and
+//! Docker 20.10 checks none that has outlived its restart
+//! (`tests/upstream/docker-live-restore-ends-health-checks.sh`).
 
 use std::{path::PathBuf, time::Duration};
 

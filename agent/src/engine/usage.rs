@@ -25,7 +25,7 @@ use super::{
 use crate::ours::Ours;
 
 /// Containers that are asked about together: Docker 20.10 answers once a second
-/// (`findings/docker-one-shot-stats-wait-for-a-tick.sh`).
+/// (`tests/upstream/docker-one-shot-stats-wait-for-a-tick.sh`).
 const LOOKS: usize = 64;
 /// So long the others wait for one that the engine has locked; well below the limit of a scrape.
 const LOOK: Duration = Duration::from_secs(3);

@@ -99,7 +99,7 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
             let (health, check) = match (status, health(checks.status)) {
                 (Status::PAUSED, _) => (Health::Unready, "it is paused (docker pause)".to_owned()),
                 // So it stays after a pause until the next check, with no failure counted: what it
-                // was before holds (findings/docker-pause-makes-unhealthy.sh).
+                // was before holds (tests/upstream/docker-pause-makes-unhealthy.sh).
                 (_, Health::Unhealthy) if checks.failing_streak == Some(0) => {
                     let has_passed = checks.log.iter().flatten().any(|check| check.exit_code == Some(0));
                     (if has_passed { Health::Healthy } else { Health::Starting }, String::new())

@@ -193,7 +193,8 @@ impl Engine {
         self.0.remaps_users.store(has("name=userns"), Ordering::Relaxed);
         self.0.has_selinux.store(has("name=selinux"), Ordering::Relaxed);
         let mut changes = subscribe(&client, &info, ("container", &ACTIONS), ours.filters());
-        // Docker 20.10 tells of no volume that it prunes (findings/docker-prune-tells-no-destroy.sh).
+        // Docker 20.10 tells of no volume that it prunes
+        // (tests/upstream/docker-prune-tells-no-destroy.sh).
         let volumes = subscribe(&client, &info, ("volume", &["create", "destroy", "prune"]), HashMap::new());
         let disconnects = subscribe(&client, &info, ("network", &["disconnect"]), HashMap::new());
         let disconnects = disconnects.take_while(|message| future::ready(message.is_ok()));
@@ -356,7 +357,7 @@ fn time_of(info: &SystemInfo) -> Option<String> {
 
 /// Finds out which containers ended with 0 after a signal that nobody watched. An engine that
 /// follows a killed one stops all containers before it listens, and only its events tell of that
-/// (`findings/docker-stops-containers-before-it-listens.sh`).
+/// (`tests/upstream/docker-stops-containers-before-it-listens.sh`).
 async fn note_signals(client: &Docker, info: &SystemInfo, ours: Ours, containers: &mut [ContainerView]) {
     let Some(now) = time_of(info).filter(|_| containers.iter().any(ended_well)) else { return };
     let mut filters = ours.filters();

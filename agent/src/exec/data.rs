@@ -129,7 +129,7 @@ impl Fed {
 }
 
 /// The line that follows a hook's dump, and is no part of it. Nothing else tells a whole dump from
-/// one whose end the engine has dropped (`findings/docker-exec-drops-the-end-of-output.sh`).
+/// one whose end the engine has dropped (`tests/upstream/docker-exec-drops-the-end-of-output.sh`).
 const END_OF_DUMP: &str = "orch: end of dump 5f0c1d7e9a3b4c62\n";
 
 /// Why a command that was to read a dump has failed, although its exit code was 0.

@@ -262,7 +262,7 @@ impl Restic {
         let mut args = vec!["restore", snapshot, "--target", below];
         let Err(why) = self.ask(&args).await else { return Ok(()) };
         // Not from the start: restic before 0.18 does not know the option. Files that are there
-        // are not fetched again (`findings/restic-restore-fails-for-an-attribute.sh`).
+        // are not fetched again (`tests/upstream/restic-restore-fails-for-an-attribute.sh`).
         args.extend(left_out_after(&why).ok_or_else(|| why.clone())?);
         tracing::warn!(snapshot, reason = why, "restoring again, without privileged attributes");
         match self.ask(&args).await {
@@ -314,7 +314,7 @@ impl Restic {
     }
 
     /// Whether the repository has all the data that its snapshots refer to. A backup ends well
-    /// without knowing that (`findings/restic-writes-beside-an-absent-repository.sh`).
+    /// without knowing that (`tests/upstream/restic-writes-beside-an-absent-repository.sh`).
     ///
     /// # Errors
     /// Why that is not known.
@@ -327,6 +327,8 @@ impl Restic {
 
     /// Forgets all but the newest snapshots of each kind, and what only the others needed: copies
     /// of files take no dump's place, partial ones no whole one's, and one node's no other's.
+    /// Grouping by host, restic's default, would keep a moved volume's old snapshots forever
+    /// (`tests/upstream/restic-keeps-the-last-of-each-host.sh`).
     ///
     /// # Errors
     /// Why they are still there.
@@ -378,7 +380,7 @@ impl Restic {
     }
 
     /// With what restic said last: since 0.18 it tries for long what it is refused
-    /// (`findings/restic-retries-a-refused-connection.sh`).
+    /// (`tests/upstream/restic-retries-a-refused-connection.sh`).
     fn late(&self, limit: Duration, stderr: &[u8]) -> String {
         let late = format!("the repository did not answer within {} s", limit.as_secs());
         let last = stderr.trim_ascii().rsplit(|byte| *byte == b'\n').next().filter(|line| !line.is_empty());
@@ -495,7 +497,7 @@ fn forget_cached_snapshots(cache: &Path) {
 }
 
 /// Leaves out snapshots whose tags were changed: an append-only repository keeps them beside their
-/// successors.
+/// successors (`tests/upstream/restic-tag-doubles-append-only-snapshot.sh`).
 fn without_replaced(mut found: Vec<Found>) -> Vec<Found> {
     let replaced: BTreeSet<String> = found.iter().filter_map(|found| found.original.clone()).collect();
     found.retain(|found| !replaced.contains(&found.id));
@@ -503,7 +505,7 @@ fn without_replaced(mut found: Vec<Found>) -> Vec<Found> {
 }
 
 /// The new id of a snapshot whose tags were to be changed. Restic ends well also when they were
-/// not (`findings/restic-tag-ends-well-without-a-tag.sh`).
+/// not (`tests/upstream/restic-tag-ends-well-without-a-tag.sh`).
 fn marked(
     found: &[Found],
     snapshot: &str,

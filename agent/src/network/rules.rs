@@ -38,7 +38,7 @@ pub async fn chains() -> Option<String> {
 /// read.
 pub async fn hooks() -> String {
     // One at a time: nft 1.0.6 does not find the first of two tables that one script lists
-    // (findings/nft-lists-only-the-last-table.sh).
+    // (tests/upstream/nft-lists-only-the-last-table.sh).
     let filter = nft("list chain ip filter FORWARD\n").await.unwrap_or_default();
     filter + &nft("list chain ip nat PREROUTING\n").await.unwrap_or_default()
 }

@@ -21,6 +21,8 @@ pub(super) fn read(
     let pairs = section.pairs("environment");
     let own = pairs.iter().filter_map(|pair| passed_on(pair.clone(), variables));
     let own: BTreeMap<String, String> = own.collect();
+    // Compose interpolates an `env_file` with `environment`, which project variables override
+    // (`tests/upstream/compose-env-file-reads-environment.sh`).
     let named = own.clone().into_iter().chain(variables.clone()).collect();
     let mut all = BTreeMap::new();
     for (position, file) in section.list("env_file").into_iter().enumerate() {

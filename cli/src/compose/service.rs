@@ -253,7 +253,8 @@ fn start(section: &mut Section<'_>, container: &mut ContainerSpec) {
     }
 }
 
-/// A text is split as Compose does it (`findings/compose-command-is-not-split-as-by-a-shell.sh`).
+/// A text is split as Compose does it
+/// (`tests/upstream/compose-command-is-not-split-as-by-a-shell.sh`).
 fn command(section: &mut Section<'_>, key: &str) -> Vec<String> {
     match section.take(key) {
         None => Vec::new(),

@@ -91,7 +91,8 @@ pub fn windows(
 }
 
 /// The time zones of a calendar. calcard gets times without them: it refuses those of the nights
-/// when clocks change, and reads `UNTIL` as a local time (findings/calcard-ends-a-series-early.sh).
+/// when clocks change, and reads `UNTIL` as a local time
+/// (tests/upstream/calcard-ends-a-series-early.sh).
 struct Zones<'a> {
     known: TzResolver<&'a str>,
     default: Option<&'a TimeZone>,

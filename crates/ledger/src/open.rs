@@ -82,7 +82,7 @@ fn try_open(directory: &Path) -> Result<Ledger, LedgerError> {
         drop(fs::set_permissions(closed, Permissions::from_mode(0o700)));
     }
     // What an opening has left that a full disk or a power cut has ended; sled would take it for
-    // damage (findings/sled-reads-its-unfinished-snapshot.sh).
+    // damage (tests/upstream/sled-reads-its-unfinished-snapshot.sh).
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.path().extension().is_some_and(|ending| ending == "generating") {
             fs::remove_file(entry.path())?;

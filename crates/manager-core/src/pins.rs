@@ -237,6 +237,7 @@ impl Manager {
     /// Under which ids nodes have run a template's image of no registry, those of this node first:
     /// engines with another image store than the one that was asked have another id for it. So a
     /// way back leads to the same image everywhere, whatever its tag means by now.
+    /// See `tests/upstream/docker-one-archive-two-image-ids.sh`.
     pub(crate) fn other_ids(&mut self, key: Key, node: NodeId) -> Vec<String> {
         let Some(Pins { seen, seen_at, .. }) = self.lead.as_mut().map(|lead| &mut lead.pins) else {
             return Vec::new();

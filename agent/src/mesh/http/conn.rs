@@ -221,7 +221,8 @@ impl ReplicaConn {
             return Err(Unanswered::Refused(refusal));
         }
         // Jetty closes without a word after it has refused a body that it did not read
-        // (`findings/jetty-closes-unannounced-after-a-refusal.sh`): the next request would be lost.
+        // (`tests/upstream/jetty-closes-unannounced-after-a-refusal.sh`): the next request would be
+        // lost.
         let may_be_unread = client.upload.is_some() && begun.status >= 300;
         begun.is_kept &= sending.is_out && !may_be_unread && !asked.binds_connection;
         if begun.is_kept && self.guard.is_some() && may_lose_next(begun.status, asked.has_body) {

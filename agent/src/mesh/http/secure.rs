@@ -197,7 +197,7 @@ fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
 #[derive(Clone)]
 pub struct Acceptor {
     /// Without P-384. A server of rustls that has it insists on it, at the price of a round trip
-    /// and of four times the processor's time.
+    /// and of four times the CPU time (`tests/upstream/rustls-server-insists-on-p384.sh`).
     usual: Arc<ServerConfig>,
     /// For a client that knows no other way to exchange keys.
     with_p384: Arc<ServerConfig>,

@@ -35,8 +35,9 @@ use crate::{
 
 /// A file whose text changes with each start of the kernel.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// What Ubuntu leaves behind, and the tool of Fedora and Red Hat says. Debian says nothing by itself, and a kernel that is younger than the
-/// last start says it everywhere.
+/// Checks Ubuntu's marker file and `needs-restarting` of Fedora and Red Hat. Debian has neither by
+/// default, so a kernel newer than the last boot also counts
+/// (`tests/upstream/debian-kernel-asks-for-no-reboot.sh`).
 const NEEDS_REBOOT: &str = r#"
 started=$(sed -n 's/^btime //p' /proc/stat)
 if [ -e /run/reboot-required ] || [ -n "$(find /boot -maxdepth 1 -name 'vmlinuz*' -newerct "@$started" 2>/dev/null)" ]; then

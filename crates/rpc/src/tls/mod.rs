@@ -72,6 +72,7 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// The algorithms of all TLS within a cluster. Keys are exchanged by X25519 or P-256, which every
 /// client of TLS 1.3 has. With P-384 among them rustls would insist on that, at four times the cost
 /// of a handshake; and all agents shake hands with a new leader at once.
+/// See `tests/upstream/rustls-server-insists-on-p384.sh`.
 #[expect(deprecated, reason = "the provider with post-quantum key exchange is a large library in C")]
 pub fn provider() -> Arc<CryptoProvider> {
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];

@@ -176,7 +176,8 @@ fn container(container: &ContainerSpec) -> Value {
             shown[name] = json!(text);
         }
     }
-    // With an empty list docker-java reads no service (`findings/docker-java-reads-no-groups.sh`).
+    // With an empty list docker-java reads no service
+    // (`tests/upstream/docker-java-reads-no-groups.sh`).
     if !runtime.groups.is_empty() {
         shown["Groups"] = json!(runtime.groups);
     }

@@ -55,8 +55,8 @@ const MAX_STREAMS: u32 = 200;
 const STREAM_WINDOW: u32 = 256 << 10;
 /// Those of all requests of a client, who can make us hold so much: about as much as with answers
 /// that it does not read. The library closes a connection with more than one short frame unread for
-/// each 512 bytes of this (`findings/h2-closes-on-small-unread-frames.sh`), so it is enough for a
-/// stream's window full of gRPC's shortest messages, which have 5 bytes.
+/// each 512 bytes of this (`tests/upstream/h2-closes-on-small-unread-frames.sh`), so it is enough
+/// for a stream's window full of gRPC's shortest messages, which have 5 bytes.
 const CONNECTION_WINDOW: u32 = 128 * STREAM_WINDOW;
 /// A client that answers no ping is gone.
 const PING_INTERVAL: Duration = Duration::from_secs(20);

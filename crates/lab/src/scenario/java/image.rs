@@ -65,7 +65,8 @@ fn images() -> [Value; 4] {
         let env = [
             path.to_owned(),
             java.to_owned(),
-            // Its script then hands signals on.
+            // Makes the start script forward signals
+            // (`tests/upstream/wildfly-first-process-ignores-stop.sh`).
             "LAUNCH_JBOSS_IN_BACKGROUND=true".to_owned(),
             format!("JDK_JAVA_OPTIONS={FAST_START}"),
             format!("DATASOURCE={datasource}"),
