@@ -64,6 +64,8 @@ const USER_AGENT: &str = concat!("orch/", env!("CARGO_PKG_VERSION"));
 // The simulator's wrong variants of our code are never shipped.
 const _: () = assert!(!planted::COMPILED_IN);
 
+// The system allocator is deliberate: mimalloc raises commit throughput by about as much as the
+// benchmark varies between runs.
 fn main() -> ExitCode {
     match start() {
         Ok(()) => output::exit_code("orch-manager"),

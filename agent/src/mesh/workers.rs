@@ -22,6 +22,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// A thread keeps what it accepts until it has so many more than another: moving a connection costs two turns of a reactor.
+/// Moving connections less often and accepting them in batches gains only about 3 %.
 const SLACK: usize = 4;
 /// More threads than this help nobody on a node that runs containers.
 const MOST: usize = 4;

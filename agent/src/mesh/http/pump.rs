@@ -1,4 +1,7 @@
 //! The rest of a long body, from a replica to a client.
+//!
+//! Bodies are copied, not spliced: `splice` costs 5 to 10 % more CPU for 64 KiB responses and saves
+//! only about 5 % for 1 MiB responses.
 
 use std::{
     future::poll_fn,
