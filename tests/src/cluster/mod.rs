@@ -13,13 +13,14 @@
 //! process has. With preview engines it has nodes there, too, one engine and address each. In a laboratory every node is a host with an engine and every manager a host without one, so that
 //! links can be cut and hosts switched off.
 //!
-//! Read in this order: this file, [`daemon`], [`ctl`], [`view`], [`containers`], [`faults`], [`seat`], then [`boot`].
+//! Read in this order: this file, [`daemon`], [`ctl`], [`view`], [`containers`], [`faults`], [`seat`], then [`boot`] and [`pool`].
 
 pub mod boot;
 pub mod containers;
 pub mod ctl;
 pub mod daemon;
 pub mod faults;
+pub mod pool;
 pub mod seat;
 pub mod view;
 

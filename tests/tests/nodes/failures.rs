@@ -8,7 +8,8 @@ use super::{PATIENCE, Site};
 
 #[test]
 fn crashed_container_is_restarted_in_place_under_the_same_task() {
-    let Some(site) = Site::with_web("a crash", 1, &["--restart-delay", "0s"]) else { return };
+    let Some(site) = Site::shared("a crash") else { return };
+    site.create("web", 1, &["--restart-delay", "0s"]);
     let old = site.only("web");
     drop(site.get(&old, "/crash?code=42"));
     let new = site.wait_successor("web", &old);
@@ -25,7 +26,7 @@ fn crashed_container_is_restarted_in_place_under_the_same_task() {
 
 #[test]
 fn crash_loop_is_visible_backs_off_and_is_bounded() {
-    let Some(site) = Site::start("a crash loop") else { return };
+    let Some(site) = Site::shared("a crash loop") else { return };
     site.declare("web", &["--restart-delay", "50ms", "--env", "MIMIC_FAIL_INIT=3", MIMIC_1]);
     let tasks = site
         .cluster
@@ -47,7 +48,7 @@ fn crash_loop_is_visible_backs_off_and_is_bounded() {
 
 #[test]
 fn policies_that_do_not_restart_leave_the_ended_task_with_its_exit_code() {
-    let Some(site) = Site::start("restart policies") else { return };
+    let Some(site) = Site::shared("restart policies") else { return };
     for (name, condition, code, state) in
         [("never", "none", "7", "failed"), ("failure", "on-failure", "0", "completed")]
     {
@@ -71,7 +72,7 @@ fn policies_that_do_not_restart_leave_the_ended_task_with_its_exit_code() {
 /// until it saw one.
 #[test]
 fn container_killed_for_memory_says_so() {
-    let Some(site) = Site::start("memory") else { return };
+    let Some(site) = Site::shared("memory") else { return };
     let seen = (1..=5).map(|round| format!("eater-{round}")).any(|name| {
         site.create(&name, 1, &["--limit-memory", "64m", "--restart-condition", "none"]);
         let container = site.only(&name);
@@ -92,7 +93,8 @@ fn container_killed_for_memory_says_so() {
 
 #[test]
 fn hung_container_is_found_by_its_health_check_and_restarted() {
-    let Some(site) = Site::with_web("a hang", 1, &["--restart-delay", "0s", MIMIC_CHECKED]) else { return };
+    let Some(site) = Site::shared("a hang") else { return };
+    site.create("web", 1, &["--restart-delay", "0s", MIMIC_CHECKED]);
     site.cluster.wait_healthy("web", 1, PATIENCE).expect("healthy");
     let old = site.only("web");
     drop(site.get(&old, "/hang"));
@@ -103,7 +105,7 @@ fn hung_container_is_found_by_its_health_check_and_restarted() {
 
 #[test]
 fn failed_health_check_is_told_in_its_own_words() {
-    let Some(site) = Site::start("a health check's words") else { return };
+    let Some(site) = Site::shared("a health check's words") else { return };
     // The image has no shell, which only the check's output says.
     site.declare(
         "web",

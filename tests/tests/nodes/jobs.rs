@@ -50,7 +50,7 @@ impl Site {
 
 #[test]
 fn job_completes_every_slot_once_a_few_at_a_time() {
-    let Some(site) = Site::start("a job") else { return };
+    let Some(site) = Site::shared("a job") else { return };
     let mut create = site
         .cluster
         .ctl()
@@ -93,7 +93,7 @@ fn job_completes_every_slot_once_a_few_at_a_time() {
 
 #[test]
 fn job_that_fails_says_why_after_its_retries_and_one_that_is_late_is_stopped() {
-    let Some(site) = Site::start("failing jobs") else { return };
+    let Some(site) = Site::shared("failing jobs") else { return };
     let flags = ["job", "create", "--name", "bad", "--retries", "2", "--restart-delay", "100ms"];
     let said = site.say(&[&flags[..], &[MIMIC_1, "work", "0", "3"]].concat());
     assert_eq!(said.code, 1, "{}", said.all());
@@ -141,7 +141,8 @@ const PAUSE: Duration = Duration::from_secs(14);
 
 #[test]
 fn run_gives_a_slow_reader_every_line() {
-    let Some(site) = Site::with_web("slow reader", 1, &[]) else { return };
+    let Some(site) = Site::shared("slow reader") else { return };
+    site.create("web", 1, &[]);
     read_with_pause(&site, 60_000, |_| sleep(PAUSE));
 }
 
@@ -273,7 +274,7 @@ fn micros(at: Duration) -> u64 {
 
 #[test]
 fn run_prints_each_attempt_once_though_their_containers_are_removed_meanwhile() {
-    let Some(site) = Site::start("attempts of a run") else { return };
+    let Some(site) = Site::shared("attempts of a run") else { return };
     let retries = ["--retries", "12", "--restart-delay", "100ms", "--restart-max-delay", "100ms"];
     let ran = site.say(&[&["run"], &retries[..], &[MIMIC_1, "work", "200", "7", "hello"]].concat());
     assert_eq!((ran.code, ran.out.lines().count()), (7, 13), "{}", ran.all());
@@ -305,7 +306,7 @@ fn a_job_that_a_reboot_ends_with_0_has_failed_and_one_that_ends_without_its_agen
 
 #[test]
 fn run_gives_a_pipe_the_line_ends_that_were_written() {
-    let Some(site) = Site::start("the bytes of a run") else { return };
+    let Some(site) = Site::shared("the bytes of a run") else { return };
     let ran = site.cluster.ctl().command(&["run", MIMIC_1, "work", "0", "0", "a,b\r\nend"]).output();
     assert_eq!(ran.expect("orchctl starts").stdout, b"a,b\r\nend\n");
 }

@@ -25,6 +25,7 @@ mod volumes;
 use std::time::Duration;
 
 use tests::cluster::containers::Container;
+use tests::cluster::pool::{Lease, Pool};
 use tests::cluster::{Cluster, Node, Plan};
 use tests::hosts::Host;
 use tests::image::MIMIC_PORT;
@@ -41,6 +42,12 @@ struct Site {
     cluster: Cluster,
 }
 
+impl AsRef<Cluster> for Site {
+    fn as_ref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
 impl Site {
     /// `None` where the test cannot run.
     fn start(test: &str) -> Option<Site> {
@@ -50,6 +57,13 @@ impl Site {
         let cluster = Cluster::start(Plan::lab(1, 1)).expect("a manager and a node");
         cluster.load_mimic().expect("the mimic's images");
         Some(Site { cluster })
+    }
+
+    /// As [`Site::start`], for a test that only creates services and jobs.
+    fn shared(test: &str) -> Option<Lease<Site>> {
+        static POOL: Pool<Site> = Pool::empty();
+        can_run(&format!("nodes: {test}"), &LAB)
+            .then(|| POOL.lease(Plan::lab(1, 1), |cluster| Site { cluster }).expect("a manager and a node"))
     }
 
     /// The site with a service `web` that runs.

@@ -77,7 +77,7 @@ fn replica_is_not_restarted_for_an_engine_that_hangs_or_pauses_it() {
 
 #[test]
 fn scaling_down_keeps_the_replica_that_is_ready_and_scaling_up_fills_the_gap() {
-    let Some(site) = Site::start("scaling down") else { return };
+    let Some(site) = Site::shared("scaling down") else { return };
     site.create("web", 3, &["--probe-readiness", STATUS]);
     let all = site.running("web");
     site.tell(&all[0], "/break");
@@ -92,7 +92,7 @@ fn scaling_down_keeps_the_replica_that_is_ready_and_scaling_up_fills_the_gap() {
 
 #[test]
 fn replica_that_hangs_is_restarted_by_its_liveness_probe_and_the_cause_is_told() {
-    let Some(site) = Site::start("liveness") else { return };
+    let Some(site) = Site::shared("liveness") else { return };
     let flags =
         ["--probe-liveness", "http:8080/version,interval=300ms,timeout=500ms", "--restart-delay", "0s"];
     site.create("web", 1, &flags);
@@ -109,7 +109,7 @@ fn replica_that_hangs_is_restarted_by_its_liveness_probe_and_the_cause_is_told()
 
 #[test]
 fn each_kind_of_probe_is_asked_and_an_attempt_that_does_not_start_in_time_ends() {
-    let Some(site) = Site::start("start-up") else { return };
+    let Some(site) = Site::shared("start-up") else { return };
     let flags = [
         "--env",
         "MIMIC_START_MS=1500",
@@ -132,7 +132,7 @@ fn each_kind_of_probe_is_asked_and_an_attempt_that_does_not_start_in_time_ends()
 
 #[test]
 fn program_of_a_probe_that_hangs_is_ended() {
-    let Some(site) = Site::start("a probe that hangs") else { return };
+    let Some(site) = Site::shared("a probe that hangs") else { return };
     site.create("slow", 1, &["--probe-liveness", "exec:/mimic work 600000 0,interval=5s,failures=100"]);
     let container = site.only("slow");
     let (node, _) = site.cluster.locate(&container).expect("on a node");
@@ -146,7 +146,7 @@ fn program_of_a_probe_that_hangs_is_ended() {
 
 #[test]
 fn probe_that_cannot_be_is_refused_with_its_field() {
-    let Some(site) = Site::start("bad probes") else { return };
+    let Some(site) = Site::shared("bad probes") else { return };
     let refused = |flag: &str, probe: &str| {
         let said =
             site.cluster.ctl().say(&["service", "create", "--name", "x", "--detach", flag, probe, MIMIC_1]);

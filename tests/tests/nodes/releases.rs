@@ -105,7 +105,7 @@ fn results(releases: &[(u64, String)]) -> Vec<&str> {
 
 #[test]
 fn good_release_lands_and_bad_ones_go_back_by_themselves_with_what_they_said() {
-    let Some(site) = Site::start("releases") else { return };
+    let Some(site) = Site::shared("releases") else { return };
     site.create("web", 2, &FLAGS);
 
     let job = "https://gitlab.example/mx/ispyb/-/jobs/1";
@@ -141,7 +141,7 @@ fn good_release_lands_and_bad_ones_go_back_by_themselves_with_what_they_said() {
 
 #[test]
 fn a_way_back_has_the_former_replicas_again_and_starts_none() {
-    let Some(site) = Site::start("standby") else { return };
+    let Some(site) = Site::shared("standby") else { return };
     let flags = ["--limit-memory", "64m", "--publish", "published=80,target=8080,http,slow-start=0s"];
     site.create("web", 2, &[&FLAGS[..], &flags].concat());
     let old = site.ids("web");
@@ -164,7 +164,7 @@ fn a_way_back_has_the_former_replicas_again_and_starts_none() {
 
 #[test]
 fn no_replica_changes_before_the_pre_deploy_hook_has_succeeded() {
-    let Some(site) = Site::start("hooks") else { return };
+    let Some(site) = Site::shared("hooks") else { return };
     site.create("web", 2, &[&FLAGS[..], &["--pre-deploy", "/mimic help"]].concat());
     let good = site.deploy(MIMIC_2, &[]);
     assert_eq!(good.code, 0, "{}", good.all());
@@ -235,7 +235,7 @@ fn second_deployment_is_told_who_is_busy_and_a_killed_runner_changes_nothing() {
 
 #[test]
 fn canaries_wait_for_a_word_and_no_request_fails_meanwhile() {
-    let Some(site) = Site::start("canaries") else { return };
+    let Some(site) = Site::shared("canaries") else { return };
     site.create(
         "web",
         3,
@@ -271,7 +271,7 @@ fn canaries_wait_for_a_word_and_no_request_fails_meanwhile() {
 
 #[test]
 fn way_back_leads_past_releases_that_were_never_done_and_is_taken_once() {
-    let Some(site) = Site::start("superseded releases") else { return };
+    let Some(site) = Site::shared("superseded releases") else { return };
     site.create("web", 1, &["--probe-readiness", STATUS, "--update-monitor", "100ms"]);
     site.ok(&["deploy", "web", "--image", MIMIC_2]);
     let mut waiting = spawned(&site, &["deploy", "web", "--image", MIMIC_BROKEN]);
@@ -292,7 +292,7 @@ fn way_back_leads_past_releases_that_were_never_done_and_is_taken_once() {
 
 #[test]
 fn why_names_a_target_port_on_which_nothing_listens() {
-    let Some(site) = Site::start("wrong target") else { return };
+    let Some(site) = Site::shared("wrong target") else { return };
     site.create("web", 1, &["--publish", "published=80,target=81,http"]);
     let target = SocketAddr::from((site.host().address(), 80));
     let is_told = || {

@@ -85,7 +85,8 @@ fn service_is_created_scaled_updated_rolled_back_and_removed() {
 
 #[test]
 fn update_to_a_version_that_does_not_start_pauses_and_no_replica_was_lost() {
-    let Some(site) = Site::with_web("a bad update", 3, &[MIMIC_CHECKED]) else { return };
+    let Some(site) = Site::shared("a bad update") else { return };
+    site.create("web", 3, &[MIMIC_CHECKED]);
     let said = site.cluster.ctl().say(&[
         "service",
         "update",

@@ -104,7 +104,7 @@ fn node_tells_prometheus_what_its_replicas_use_and_how_requests_were_answered() 
 
 #[test]
 fn scaling_and_updating_under_load_fail_no_request() {
-    let Some(site) = Site::start("drain", 2) else { return };
+    let Some(site) = Site::shared("drain") else { return };
     let port = "published=80,target=8080,slow-start=0s,http";
     site.create("web", 2, &["--publish", port, "--update-order", "start-first", "--drain", "5s"]);
     site.served(80, "/version");
@@ -125,7 +125,7 @@ fn scaling_and_updating_under_load_fail_no_request() {
 /// Its probes answer well, and every second request fails: only those who carry the requests can know.
 #[test]
 fn release_whose_requests_fail_goes_back_although_its_probes_are_well() {
-    let Some(site) = Site::start("errors", 2) else { return };
+    let Some(site) = Site::shared("errors") else { return };
     let status = "http:8080/ispyb/ispyb-ws/rest/schema/status,body-not=Exception,interval=300ms";
     let port = "published=80,target=8080,slow-start=0s,http";
     let watched = ["--update-monitor", "20s", "--update-failure-action", "rollback"];
@@ -146,7 +146,7 @@ fn release_whose_requests_fail_goes_back_although_its_probes_are_well() {
 
 #[test]
 fn killed_replica_costs_no_request_that_may_be_repeated() {
-    let Some(site) = Site::start("kill", 2) else { return };
+    let Some(site) = Site::shared("kill") else { return };
     site.create("web", 3, &["--publish", "published=80,target=8080,slow-start=0s,http"]);
     site.served(80, "/version");
     let load = Load::start(Clients { keep_alive: true, ..site.clients(80) });
@@ -194,7 +194,7 @@ fn traffic_goes_on_without_managers_and_without_agents() {
 
 #[test]
 fn port_that_is_taken_on_one_node_is_named_and_served_once_it_is_free() {
-    let Some(site) = Site::start("taken", 2) else { return };
+    let Some(site) = Site::shared("taken") else { return };
     site.host(1)
         .engine()
         .docker(&["run", "--detach", "--name", "squatter", "--publish", "80:8080", MIMIC_1])

@@ -11,6 +11,7 @@ mod stacks;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tests::cluster::pool::{Lease, Pool};
 use tests::cluster::{Cluster, Plan};
 use tests::hosts::Host;
 use tests::image::MIMIC_1;
@@ -26,6 +27,12 @@ struct Site {
     cluster: Cluster,
 }
 
+impl AsRef<Cluster> for Site {
+    fn as_ref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
 impl Site {
     /// `None` where the test cannot run.
     fn start(test: &str, nodes: usize) -> Option<Site> {
@@ -35,6 +42,14 @@ impl Site {
         let cluster = Cluster::start(Plan::lab(1, nodes)).expect("a manager and its nodes");
         cluster.load_mimic().expect("the mimic's images");
         Some(Site { cluster })
+    }
+
+    /// As [`Site::start`] with two nodes, for a test that only creates services and jobs.
+    fn shared(test: &str) -> Option<Lease<Site>> {
+        static POOL: Pool<Site> = Pool::empty();
+        can_run(&format!("traffic: {test}"), &LAB).then(|| {
+            POOL.lease(Plan::lab(1, 2), |cluster| Site { cluster }).expect("a manager and its nodes")
+        })
     }
 
     fn ok(&self, args: &[&str]) -> String {

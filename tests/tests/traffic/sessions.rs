@@ -6,7 +6,7 @@ use super::{ingress::hostname, *};
 
 #[test]
 fn twenty_sessions_stay_with_their_replicas_while_others_come_and_go() {
-    let Some(site) = Site::start("sessions", 2) else { return };
+    let Some(site) = Site::shared("sessions") else { return };
     site.create("web", 3, &["--publish", "published=80,target=8080,slow-start=0s,http,sticky"]);
     let targets = site.everywhere(80);
     // A node that does not know or reach a session's replica yet gives it another one.
