@@ -4,18 +4,21 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 
+use crate::probe;
+
 /// Some of the workspace's programs.
 pub struct Build {
     arguments: &'static [&'static str],
-    /// Seconds on one core, from nothing.
-    seconds: u64,
+    /// The time on one core, from nothing, as a multiple of the [probe's](probe::compile_time).
+    probes: u32,
     release: bool,
 }
 
 /// The program with the commands. Chosen as a package, its dependencies would have other features
 /// than in the demo and the tests, and be compiled once more.
-pub const LAB: Build = Build { arguments: &["--workspace", "--bin=lab"], seconds: 250, release: false };
-/// That, the three programs that users run, and the server that the demo's service is.
+pub const LAB: Build = Build { arguments: &["--workspace", "--bin=lab"], probes: 3_000, release: false };
+/// That, the three programs that users run, and the server that the demo's service is. The time
+/// includes the static build of that server, which the demo makes for its image.
 pub const DEMO: Build = Build {
     arguments: &[
         "--package=lab",
@@ -24,13 +27,13 @@ pub const DEMO: Build = Build {
         "--package=cli",
         "--package=mimic",
     ],
-    seconds: 360,
+    probes: 4_500,
     release: false,
 };
 /// The same with optimisation: clients without it would be what the benchmarks measure.
-pub const BENCH: Build = Build { arguments: DEMO.arguments, seconds: 2_000, release: true };
+pub const BENCH: Build = Build { arguments: DEMO.arguments, probes: 15_000, release: true };
 /// Every program, with the features that the tests' own build has: nothing is compiled twice.
-pub const PROGRAMS: Build = Build { arguments: &["--workspace", "--bins"], seconds: 400, release: false };
+pub const PROGRAMS: Build = Build { arguments: &["--workspace", "--bins"], probes: 4_400, release: false };
 
 impl Build {
     /// Says how long it will take here.
@@ -39,10 +42,11 @@ impl Build {
             println!("Compiling what has changed.");
             return;
         }
+        let Some(probe) = probe::compile_time() else { return };
         // Beyond eight cores, packages wait for each other.
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get().min(8)) as u64;
-        let minutes = (self.seconds / cores).div_ceil(60);
-        println!("First it is compiled: about {minutes} min on {cores} cores, a few seconds the next time.");
+        let minutes = ((probe * self.probes).as_secs() / cores).div_ceil(60);
+        println!("Compiling takes about {minutes} min on this machine, and a few seconds the next time.");
     }
 
     /// Compiles; cargo shows its own progress.

@@ -2,6 +2,7 @@
 //! installed, and hands over to the program `lab`, which has the commands.
 
 mod build;
+mod probe;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
