@@ -1,6 +1,6 @@
 namespace: orch
 name: cluster
-version: 0.3.0
+version: 0.4.0
 readme: README.md
 authors: [The Orch authors]
 description: Services, nodes, stacks and all other objects of an Orch cluster, with check and diff mode

@@ -6,7 +6,7 @@
 #   variables:
 #     ORCH_SERVICE: ispyb             # the service's name in the cluster
 #     ORCH_URL: https://ispyb.example # where people look at it
-#     ORCH_ORCHCTL: registry.example/it/orchctl:0.3   # an image that has orchctl
+#     ORCH_ORCHCTL: registry.example/it/orchctl:0.4   # an image that has orchctl
 #
 # and two protected variables of the project:
 #
