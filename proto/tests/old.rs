@@ -1,9 +1,9 @@
-//! Bytes that version 0.2 wrote, one request or entry of the log a line, are read as what they are today.
+//! Log entries that version 0.2 wrote, one per line, decode to the current commands.
 
 use model::{
     access::UserRole,
     binding::BindingSpec,
-    cluster::{Object, ObjectKind},
+    cluster::Object,
     command::{Command, Entry},
     freeze::{FreezeSpec, Window},
     id::{Generation, UserId},
@@ -11,30 +11,24 @@ use model::{
     login::LogIn,
     policy::PolicySpec,
     registry::RegistrySpec,
-    request::Request,
     time::ClusterTime,
 };
 use proto::codec::{Message, encode};
 
 const WRITTEN: &str = include_str!("data/objects-0.2.txt");
 
-/// What was written of a kind (`request`, `entry`) under a name.
-fn written(kind: &str, name: &str) -> Vec<u8> {
-    let start = format!("{kind} {name} ");
+/// The bytes of the entry with this name.
+fn written(name: &str) -> Vec<u8> {
+    let start = format!("entry {name} ");
     let line = WRITTEN.lines().find_map(|line| line.strip_prefix(&start)).expect("it was written");
     let digits = line.as_bytes().chunks(2).map(|digits| std::str::from_utf8(digits).expect("ASCII"));
     digits.map(|digits| u8::from_str_radix(digits, 16).expect("hexadecimal")).collect()
 }
 
-/// Held against the requests for an object of a kind, and the commands that they became.
-fn are_read(object: &Object, expected: Option<Generation>, (set, remove, list): (&str, &str, &str)) {
+/// Checks the commands that set and remove an object.
+fn are_read(object: &Object, expected: Option<Generation>, (set, remove): (&str, &str)) {
     let kind = object.kind();
-    let request = |name: &str| Request::from_bytes(&written("request", name)).expect("read");
-    let check = kind == ObjectKind::Registry;
-    assert_eq!(request(set), Request::Put { object: object.clone(), expected, check });
-    assert_eq!(request(remove), Request::delete(kind, object.name()));
-    assert_eq!(request(list), Request::List(kind));
-    let command = |name: &str| Entry::from_bytes(&written("entry", name)).expect("read").command;
+    let command = |name: &str| Entry::from_bytes(&written(name)).expect("read").command;
     assert_eq!(command(set), Command::Put { object: object.clone(), expected });
     assert_eq!(command(remove), Command::delete(kind, object.name()));
 }
@@ -42,13 +36,8 @@ fn are_read(object: &Object, expected: Option<Generation>, (set, remove, list): 
 #[test]
 fn every_line_is_read() {
     for line in WRITTEN.lines() {
-        let mut words = line.split(' ');
-        let (kind, name) = (words.next().expect("a kind"), words.next().expect("a name"));
-        let bytes = written(kind, name);
-        match kind {
-            "request" => drop(Request::from_bytes(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"))),
-            _ => drop(Entry::from_bytes(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"))),
-        }
+        let name = line.split(' ').nth(1).expect("a name");
+        Entry::from_bytes(&written(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
     }
 }
 
@@ -60,13 +49,13 @@ fn freezes() {
         windows: vec![Window { from: ClusterTime(1), until: ClusterTime(2) }],
         reason: "run 4".into(),
     };
-    are_read(&Object::Freeze(spec), None, ("SetFreeze", "RemoveFreeze", "ListFreezes"));
+    are_read(&Object::Freeze(spec), None, ("SetFreeze", "RemoveFreeze"));
 }
 
 #[test]
 fn policies() {
     let spec = PolicySpec { name: "images".into(), contact: "ann".into(), ..PolicySpec::default() };
-    let names = ("SetPolicy", "RemovePolicy", "ListPolicies");
+    let names = ("SetPolicy", "RemovePolicy");
     are_read(&Object::Policy(Box::new(spec)), Some(Generation(4)), names);
 }
 
@@ -74,21 +63,21 @@ fn policies() {
 fn issuers() {
     let (name, url) = ("gitlab".into(), "https://gitlab.example".into());
     let spec = IssuerSpec { name, url, ..IssuerSpec::default() };
-    are_read(&Object::Issuer(Box::new(spec)), None, ("SetIssuer", "RemoveIssuer", "ListIssuers"));
+    are_read(&Object::Issuer(Box::new(spec)), None, ("SetIssuer", "RemoveIssuer"));
 }
 
 #[test]
 fn deploy_bindings() {
     let (name, service, issuer) = ("main".into(), "web".into(), "gitlab".into());
     let spec = BindingSpec { name, service, issuer, project_id: 7, ..BindingSpec::default() };
-    let names = ("CreateBinding", "RemoveBinding", "ListBindings");
+    let names = ("CreateBinding", "RemoveBinding");
     are_read(&Object::DeployBinding(Box::new(spec)), None, names);
 }
 
 #[test]
 fn registries() {
     let spec = RegistrySpec { host: "reg.example".into(), plain_http: true, ..RegistrySpec::default() };
-    are_read(&Object::Registry(Box::new(spec)), None, ("SetRegistry", "RemoveRegistry", "ListRegistries"));
+    are_read(&Object::Registry(Box::new(spec)), None, ("SetRegistry", "RemoveRegistry"));
 }
 
 #[test]

@@ -5,7 +5,6 @@
 
 use crate::{
     container::{ContainerSpec, Mount, MountSource, Tmpfs},
-    policy::{PolicySpec, Quota},
     route::HttpPort,
     service::{ServiceSpec, UpdatePolicy},
 };
@@ -74,15 +73,6 @@ pub fn unknown_to_old_client(spec: &ServiceSpec) -> Option<&'static str> {
         (!container.counted.is_empty(), "a device or a counted resource"),
     ]);
     others.or_else(|| unknown_to_old_agent(container)).or_else(|| unknown_to_old_ingress(spec))
-}
-
-/// The same of a policy.
-pub fn policy_unknown_to_old_client(policy: &PolicySpec) -> Option<&'static str> {
-    first([
-        (policy.forbid.exec || policy.grants.exec, "a rule about commands in tasks"),
-        (!policy.grants.docker_api.is_empty(), "a grant of the managers' Docker API"),
-        (policy.quota != Quota::default(), "a quota"),
-    ])
 }
 
 /// What managers of 0.1 or 0.2 could not keep.

@@ -4,7 +4,6 @@
 pub mod exec;
 mod logs;
 mod merge;
-mod old_client;
 mod stale;
 mod wire;
 
@@ -129,7 +128,7 @@ impl control_server::Control for Control {
                 "watches, backups, logs and commands have methods of their own",
             ));
         }
-        let reply = to_reply(self.once_for_its_version(&mut call).await);
+        let reply = to_reply(self.once_unless_stale(&mut call).await);
         if call.place.is_some() {
             self.context.answered(call.peer.address().ip(), weight(&reply));
         }
@@ -346,7 +345,18 @@ impl Control {
 
     async fn read(&self, request: Request<CallRequest>) -> Result<Call, Status> {
         let (peer, token) = self.caller(&request).await?;
-        self.admit(peer, token, request.into_inner()).await
+        let raw = request.into_inner();
+        // Daemons send no version. Neither does an orchctl before 0.3, which reads a spec and sends
+        // it back without the fields that it does not know.
+        let is_user = token.is_some()
+            || !matches!(peer.identity(), Identity::Manager(_) | Identity::Node(_) | Identity::Anonymous);
+        if is_user && raw.version.is_empty() && raw.on_behalf_of.is_empty() {
+            return Err(Status::invalid_argument(format!(
+                "orchctl 0.2 and older are not supported; upgrade orchctl to version {}",
+                crate::VERSION
+            )));
+        }
+        self.admit(peer, token, raw).await
     }
 
     /// Who calls, and what is presented beside the connection.

@@ -88,17 +88,7 @@ macro_rules! messages {
     )*};
 }
 
-messages! { AgentMessage ApiError Frame Identity LogFrame ManagerMessage Reply }
-
-impl Message for Request {
-    fn to_bytes(&self) -> Bytes {
-        encode(self)
-    }
-
-    fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        decode(bytes).or_else(|error| old::request(bytes).ok_or(error))
-    }
-}
+messages! { AgentMessage ApiError Frame Identity LogFrame ManagerMessage Reply Request }
 
 impl Message for Entry {
     fn to_bytes(&self) -> Bytes {

@@ -1,4 +1,4 @@
-//! What versions up to 0.2 wrote of objects that had requests and commands of their own: read as what they
+//! What versions up to 0.2 wrote of objects that had commands of their own: read as what they
 //! are today. Asked only for bytes that cannot be read otherwise.
 
 use model::{
@@ -12,57 +12,11 @@ use model::{
     issuer::IssuerSpec,
     policy::PolicySpec,
     registry::RegistrySpec,
-    request::Request,
     time::ClusterTime,
 };
 use serde::Deserialize;
 
 use super::decode;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum OldRequest {
-    SetFreeze(FreezeSpec),
-    RemoveFreeze(String),
-    ListFreezes,
-    SetPolicy { spec: Box<PolicySpec>, expected: Option<Generation> },
-    RemovePolicy(String),
-    ListPolicies,
-    SetIssuer(Box<IssuerSpec>),
-    RemoveIssuer(String),
-    ListIssuers,
-    CreateBinding(Box<BindingSpec>),
-    RemoveBinding(String),
-    ListBindings,
-    SetRegistry { spec: Box<RegistrySpec>, check: bool },
-    RemoveRegistry(String),
-    ListRegistries,
-}
-
-/// A request of an earlier version.
-pub(super) fn request(bytes: &[u8]) -> Option<Request> {
-    Some(match decode(bytes).ok()? {
-        OldRequest::SetFreeze(spec) => Request::put(Object::Freeze(spec)),
-        OldRequest::RemoveFreeze(name) => Request::delete(ObjectKind::Freeze, name),
-        OldRequest::ListFreezes => Request::List(ObjectKind::Freeze),
-        OldRequest::SetPolicy { spec, expected } => {
-            Request::Put { object: Object::Policy(spec), expected, check: false }
-        }
-        OldRequest::RemovePolicy(name) => Request::delete(ObjectKind::Policy, name),
-        OldRequest::ListPolicies => Request::List(ObjectKind::Policy),
-        OldRequest::SetIssuer(spec) => Request::put(Object::Issuer(spec)),
-        OldRequest::RemoveIssuer(name) => Request::delete(ObjectKind::Issuer, name),
-        OldRequest::ListIssuers => Request::List(ObjectKind::Issuer),
-        OldRequest::CreateBinding(spec) => Request::put(Object::DeployBinding(spec)),
-        OldRequest::RemoveBinding(name) => Request::delete(ObjectKind::DeployBinding, name),
-        OldRequest::ListBindings => Request::List(ObjectKind::DeployBinding),
-        OldRequest::SetRegistry { spec, check } => {
-            Request::Put { object: Object::Registry(spec), expected: None, check }
-        }
-        OldRequest::RemoveRegistry(host) => Request::delete(ObjectKind::Registry, host),
-        OldRequest::ListRegistries => Request::List(ObjectKind::Registry),
-    })
-}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]

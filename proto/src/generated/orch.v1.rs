@@ -16,17 +16,16 @@ pub struct CallRequest {
     /// model::identity::Identity: for whom a manager forwards the call. Refused from anybody but a member.
     #[prost(bytes = "bytes", tag = "5")]
     pub on_behalf_of: ::prost::bytes::Bytes,
-    /// With on_behalf_of: the address that the forwarding manager saw. Older managers do not say it.
+    /// With on_behalf_of: the address that the forwarding manager saw.
     #[prost(string, tag = "6")]
     pub source: ::prost::alloc::string::String,
     /// What the caller works for, such as the URL of a CI job, for the audit; empty = nothing.
     #[prost(string, tag = "7")]
     pub job: ::prost::alloc::string::String,
     /// With on_behalf_of: the certificate (DER) that the caller showed to the forwarding manager. The leader believes it and not the manager.
-    /// Managers before 0.3 do not send it.
     #[prost(bytes = "bytes", tag = "8")]
     pub certificate: ::prost::bytes::Bytes,
-    /// The version of the client's program. Clients before 0.3 do not say it.
+    /// The version of orchctl. A user's call without it is refused; daemons leave it empty.
     #[prost(string, tag = "9")]
     pub version: ::prost::alloc::string::String,
 }

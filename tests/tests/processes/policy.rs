@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use model::{
-    cluster::Object,
-    policy::PolicySpec,
-    request::{Request, Response},
-};
+use model::{cluster::Object, policy::PolicySpec, request::Request};
 use tests::client::{self, Client};
 use tests::cluster::{Cluster, Plan, ctl::Ctl};
 use tests::trust::attacks::policies::POWERS;
@@ -175,7 +171,7 @@ fn policies_outlive_the_leader_and_read_back_as_they_were_written() {
 }
 
 #[test]
-fn a_client_of_before_drops_no_setting_that_it_does_not_know() {
+fn orchctl_without_a_version_is_refused() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let ctl = cluster.ctl();
     let client = Client::of(ctl.config(), &cluster.address(0)).expect("a client");
@@ -184,21 +180,11 @@ fn a_client_of_before_drops_no_setting_that_it_does_not_know() {
         call.version = version.into();
         client::block_on(client.send(call)).map(|reply| reply.response).map_err(|error| error.to_string())
     };
-    for (name, flags) in
-        [("plain", &["--publish", "published=80,target=8080,http"][..]), ("newer", &["--shm-size", "128m"])]
-    {
-        ctl.ok(&create(name, flags)).expect("created");
-        let Ok(Response::Service(view)) = ask(&Request::GetService(name.into()), "") else { panic!("read") };
-        let mut spec = (*view.service.spec).clone();
-        assert!(spec.ports.iter().flat_map(|port| &port.http).all(|http| http.try_timeout <= http.timeout));
-        spec.template.container.runtime = Default::default();
-        let (service, expected) = (name.into(), view.service.generation);
-        let refusal = ask(&Request::UpdateService { service, expected, spec: spec.into() }, "").err();
-        assert_eq!(refusal.is_some_and(|it| it.contains("upgrade orchctl")), name == "newer");
-    }
     ctl.ok(&["policy", "set", "closed", "--forbid-exec"]).expect("set");
     let open =
         Request::put(Object::Policy(PolicySpec { name: "closed".into(), ..PolicySpec::default() }.into()));
-    assert!(ask(&open, "").expect_err("it would allow commands").contains("upgrade orchctl"));
-    ask(&open, "0.3.0").expect("it is meant");
+    for request in [&open, &Request::ListServices] {
+        assert!(ask(request, "").expect_err("0.2 sends no version").contains("upgrade orchctl"));
+        ask(request, "0.3.0").expect("0.3 is supported");
+    }
 }
