@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use model::legacy;
 use rustix::{
     process::{Gid, Uid, getegid, geteuid},
     thread::{
@@ -32,8 +33,6 @@ use crate::{
 
 /// The user, unless the admin names another. A machine without it leaves the process to the agent's.
 const USER: &str = "orch-traffic";
-/// What lay in the agent's directory itself while the process was root.
-const MOVED: [&str; 3] = ["mesh.table", "mesh.claims", "access"];
 /// What agents of versions without such a user look for there.
 const SOCKETS: [&str; 2] = ["mesh.sock", handover::SOCKET];
 /// Where that process finds the agent for other nodes that want images.
@@ -66,7 +65,7 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
         }
         _ => {}
     }
-    for name in MOVED {
+    for name in legacy::TRAFFIC_FILES {
         let (from, to) = (agent.join(name), home.join(name));
         if fs::symlink_metadata(&from).is_ok_and(|found| !found.is_symlink()) {
             let moved = give(&from, ours.0, owner).and_then(|()| fs::rename(&from, &to));

@@ -8,7 +8,7 @@
 //! one fills what is missing with the default; a change of meaning needs a new field or a new format version.
 //!
 //! Read in this order: [`id`], [`time`], [`service`], [`rollout`], [`release`], [`hook`], [`job`], [`cron`], [`container`], [`counted`], [`security`], [`probe`], [`network`], [`placement`], [`node`], [`task`], [`declared`], [`cluster`], [`sealed`], [`item`], [`template`], [`volume`], [`share`], [`registry`], [`signature`], [`policy`], [`access`], [`deployer`],
-//! [`route`], [`acme`], [`command`], [`session`], [`request`], [`obstacle`], [`event`], [`identity`], [`audit`], [`validate`], [`hidden`], [`printable`].
+//! [`route`], [`acme`], [`command`], [`session`], [`request`], [`obstacle`], [`event`], [`identity`], [`audit`], [`validate`], [`hidden`], [`printable`], [`legacy`].
 
 /// Text for people is what is stored: serde writes a variant's name into a formatter.
 macro_rules! display_as_stored {
@@ -72,6 +72,7 @@ pub mod identity;
 pub mod issuer;
 pub mod item;
 pub mod job;
+pub mod legacy;
 pub mod login;
 pub mod network;
 pub mod node;

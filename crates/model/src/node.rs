@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     counted::Counts,
     id::{Generation, NodeId},
+    legacy,
     time::ClusterTime,
 };
 
@@ -150,9 +151,9 @@ impl Facts {
         !self.standby
     }
 
-    /// Whether it is known to have no volume of this name. Agents of 0.2 tell of no volumes.
+    /// Whether it is known to have no volume of this name.
     pub fn lacks_volume(&self, name: &str) -> bool {
-        !self.has_old_agent()
+        legacy::lists_volumes(self)
             && self.engine_ok
             && self.volumes.len() < MAX_VOLUMES
             && !self.volumes.contains(name)

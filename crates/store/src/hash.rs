@@ -8,6 +8,7 @@
 
 use std::fmt::{self, Display};
 
+use model::legacy::UNHASHED_FIELDS;
 use serde::{
     Serialize, Serializer,
     ser::{
@@ -33,10 +34,6 @@ pub(crate) enum Table {
     Audit,
     Item,
 }
-
-/// What managers may disagree on: 0.2 did not keep it, so that each knows it since its own upgrade.
-/// Only the leader's decisions and answers to people read it.
-const DIFFERS: [&str; 3] = ["unfit_since", "failing_since", "engine_back"];
 
 /// The hash of one object of a table.
 pub(crate) fn object_hash<T: Serialize + ?Sized>(table: Table, value: &T) -> u64 {
@@ -262,7 +259,7 @@ macro_rules! compound {
                 name: &'static str,
                 value: &T,
             ) -> Result<(), fmt::Error> {
-                if DIFFERS.contains(&name) { Ok(()) } else { value.serialize(&mut **self) }
+                if UNHASHED_FIELDS.contains(&name) { Ok(()) } else { value.serialize(&mut **self) }
             }
 
             fn end(self) -> Result<(), fmt::Error> {

@@ -5,13 +5,13 @@
 
 pub mod decode;
 pub mod encode;
-mod old;
 
 use bytes::Bytes;
 use model::{
     command::Entry,
     exec::Frame,
     identity::Identity,
+    legacy::OldEntry,
     request::{ApiError, Reply, Request},
     session::{AgentMessage, LogFrame, ManagerMessage},
 };
@@ -96,7 +96,7 @@ impl Message for Entry {
     }
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        decode(bytes).or_else(|error| old::entry(bytes).ok_or(error))
+        decode(bytes).or_else(|error| decode::<OldEntry>(bytes).map(Self::from).map_err(|_| error))
     }
 }
 

@@ -207,8 +207,9 @@ impl Writer<'_> {
     /// Keeps the name of a service or cron that is removed for its team, while rights go by it.
     pub(super) fn note_former_owner(&mut self, Owner { name, labels }: Owner<'_>) {
         let store = &*self.store;
-        let cluster =
-            store.cluster().filter(|cluster| cluster.has_rights_for(name) && !store.has_old_manager());
+        let cluster = store.cluster().filter(|cluster| {
+            cluster.has_rights_for(name) && !model::legacy::applies_as_0_2(store.members())
+        });
         let Some(mut cluster) = cluster.cloned() else { return };
         let is_key =
             |key: &str| store.teams().any(|team| matches!(team, Scope::Label(label) if label.key == key));

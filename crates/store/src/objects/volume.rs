@@ -372,7 +372,7 @@ impl Writer<'_> {
             if written.is_empty() {
                 written.extend(VolumeSpec::named(name, self.store).and_then(|it| it.spec.written_on));
             }
-            !self.store.has_old_manager() && written == BTreeSet::from([node])
+            !model::legacy::applies_as_0_2(self.store.members()) && written == BTreeSet::from([node])
         };
         let mut cluster = old.clone();
         self.declare_home(&mut cluster, node, |name| self.is_missed(name) && is_alone(name));
@@ -430,7 +430,9 @@ impl Writer<'_> {
             let is_new = *slots != *known.slots || written_on != known.written_on;
             changes.extend(is_new.then_some((name, slots, written_on)));
         }
-        let cluster = store.cluster().filter(|_| !changes.is_empty() && !store.has_old_manager());
+        let cluster = store
+            .cluster()
+            .filter(|_| !changes.is_empty() && !model::legacy::applies_as_0_2(store.members()));
         let Some(mut cluster) = cluster.cloned() else { return };
         for (name, slots, written_on) in changes {
             if let Ok(spec) = spec_of(&mut cluster, name) {

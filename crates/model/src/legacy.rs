@@ -1,0 +1,89 @@
+//! Data that earlier releases stored, and how the current release reads it.
+//!
+//! Logs, snapshots, backups and agents' directories of every release stay readable. A field that was
+//! added since needs only its default; everything that needs more is here. The module is in `model`
+//! because the codec, the state machine and the agent all use it.
+//!
+//! Nothing here may change: a log must lead to the same state under every version.
+
+use serde::Deserialize;
+
+use crate::{
+    audit::Origin,
+    binding::BindingSpec,
+    cluster::{Member, Object, ObjectKind},
+    command::{Command, Entry},
+    freeze::FreezeSpec,
+    id::{Generation, RequestId},
+    identity::Identity,
+    issuer::IssuerSpec,
+    node::Facts,
+    policy::PolicySpec,
+    registry::RegistrySpec,
+    time::ClusterTime,
+};
+
+/// Fields that the state hash leaves out. 0.2 did not store them, so each manager has values only
+/// since its own upgrade. Only the leader's decisions and API responses read them.
+pub const UNHASHED_FIELDS: [&str; 3] = ["unfit_since", "failing_since", "engine_back"];
+
+/// Files of the traffic process that 0.2 kept directly in the agent's directory.
+pub const TRAFFIC_FILES: [&str; 3] = ["mesh.table", "mesh.claims", "access"];
+
+/// Whether a log entry is applied by the rules of 0.2, because the state at that entry lists such a
+/// manager. Those rules record neither former owners nor where a volume was last written.
+pub fn applies_as_0_2<'a>(mut members: impl Iterator<Item = &'a Member>) -> bool {
+    members.any(|member| ["0.0.", "0.1.", "0.2."].iter().any(|old| member.version.starts_with(old)))
+}
+
+/// Whether these stored facts include the node's volumes. Those recorded from an agent of 0.2 do
+/// not, and are recognised by a flag that every later agent sets.
+pub(crate) fn lists_volumes(facts: &Facts) -> bool {
+    facts.standby
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum OldCommand {
+    SetFreeze(FreezeSpec),
+    RemoveFreeze { name: String },
+    SetPolicy { spec: Box<PolicySpec>, expected: Option<Generation> },
+    RemovePolicy { name: String },
+    SetIssuer(Box<IssuerSpec>),
+    RemoveIssuer { name: String },
+    CreateBinding(Box<BindingSpec>),
+    RemoveBinding { name: String },
+    SetRegistry(Box<RegistrySpec>),
+    RemoveRegistry { host: String },
+}
+
+/// A log entry of 0.2 or older with a command that [`Command::Put`] or [`Command::Delete`] replaced.
+#[derive(Deserialize)]
+pub struct OldEntry {
+    at: ClusterTime,
+    request: Option<RequestId>,
+    actor: Identity,
+    command: OldCommand,
+    #[serde(default)]
+    origin: Origin,
+}
+
+impl From<OldEntry> for Entry {
+    fn from(OldEntry { at, request, actor, command, origin }: OldEntry) -> Self {
+        let command = match command {
+            OldCommand::SetFreeze(spec) => Command::put(Object::Freeze(spec)),
+            OldCommand::RemoveFreeze { name } => Command::delete(ObjectKind::Freeze, name),
+            OldCommand::SetPolicy { spec, expected } => {
+                Command::Put { object: Object::Policy(spec), expected }
+            }
+            OldCommand::RemovePolicy { name } => Command::delete(ObjectKind::Policy, name),
+            OldCommand::SetIssuer(spec) => Command::put(Object::Issuer(spec)),
+            OldCommand::RemoveIssuer { name } => Command::delete(ObjectKind::Issuer, name),
+            OldCommand::CreateBinding(spec) => Command::put(Object::DeployBinding(spec)),
+            OldCommand::RemoveBinding { name } => Command::delete(ObjectKind::DeployBinding, name),
+            OldCommand::SetRegistry(spec) => Command::put(Object::Registry(spec)),
+            OldCommand::RemoveRegistry { host } => Command::delete(ObjectKind::Registry, host),
+        };
+        Self { at, request, actor, command, origin }
+    }
+}
