@@ -16,7 +16,7 @@ use model::{
     audit::About,
     binding::ExchangeRequest,
     command::Answer,
-    id::{MemberId, RequestId},
+    id::MemberId,
     identity::Identity,
     request::{ApiError, ErrorCode, ExecEnd, ReenrolRequest, Reply, Request, Response, Successor},
     sealed::Clear,
@@ -256,7 +256,7 @@ impl CoreLoop {
             return Some(event);
         };
         let about = model::audit::about::about(&request);
-        if let Some(member) = unshown.filter(|member| self.shows_certificates(*member)) {
+        if let Some(member) = unshown {
             let message =
                 format!("manager {member} speaks for {identity} and shows no certificate of that one");
             let error = ApiError::new(ErrorCode::Denied, message);
@@ -298,10 +298,10 @@ impl CoreLoop {
         self.replies.insert(handle, sink);
         match verified {
             Ok((identity, mut request)) => {
-                let request_id = self.bound(&identity, &request, request_id);
+                let request_id = request_id.map(|id| edge::bound_request_id(&identity, &request, id));
                 if let Request::NoteExec(end) = &request {
                     // As in the record of its start.
-                    let id = self.bound(&end.who, &request, end.request);
+                    let id = end.request.map(|id| edge::bound_request_id(&end.who, &request, id));
                     request = Request::NoteExec(Box::new(ExecEnd { request: id, ..(**end).clone() }));
                 }
                 let asked =
@@ -310,16 +310,6 @@ impl CoreLoop {
             }
             Err(error) => Some(Event::Refused { handle, identity, request_id, origin, about, error }),
         }
-    }
-
-    /// A manager of 0.2 logs ids as they come, and a retry must find what it has done.
-    fn bound(&self, caller: &Identity, request: &Request, id: Option<RequestId>) -> Option<RequestId> {
-        let id = id?;
-        Some(if self.manager.store().has_old_manager() {
-            id
-        } else {
-            edge::bound_request_id(caller, request, id)
-        })
     }
 
     /// Sees whether a manager that joins is reached where it says; `None`: the answer comes as an
@@ -349,12 +339,6 @@ impl CoreLoop {
             let _ = own.send(Input::Core(event)).await;
         });
         None
-    }
-
-    /// Whether a manager's program shows the certificates of those for whom it speaks; those of 0.2 did not, until they are upgraded.
-    fn shows_certificates(&self, member: MemberId) -> bool {
-        let version = self.manager.store().member(member).map(|member| member.version.as_str());
-        version.is_none_or(|version| version.is_empty() || version == crate::VERSION)
     }
 
     /// Has a job's ID token verified, for which its issuer may have to be asked; what becomes of it comes

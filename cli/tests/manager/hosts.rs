@@ -309,8 +309,9 @@ async fn a_host_is_not_drained_during_a_restore_or_a_move() {
 }
 
 #[tokio::test]
-async fn only_managers_of_0_2_are_restarted_without_an_answer_about_restores() {
-    for (version, words) in [("8.0.0", "manager m2: too many calls"), ("0.2.0", "the test ends here")] {
+async fn no_manager_is_restarted_without_an_answer_about_restores_or_from_0_2() {
+    let cases = [("8.0.0", 1, "manager m2: too many calls"), ("0.2.0", 2, "of version 0.3 first")];
+    for (version, code, words) in cases {
         let site = Site::new();
         let others = "*) echo the test ends here >&2; exit 1 ;;";
         host(&site, &format!("*uname*) echo member={} ;; {others}", MemberId(2)));
@@ -320,8 +321,21 @@ async fn only_managers_of_0_2_are_restarted_without_an_answer_about_restores() {
             _ => Err(ApiError::new(ErrorCode::Exhausted, "too many calls")),
         };
         let manager = site.manager(Vec::new(), script).await;
-        site.run(&manager, &upgrade(&site)).await.check(1, &[words]);
+        site.run(&manager, &upgrade(&site)).await.check(code, &[words]);
     }
+}
+
+#[tokio::test]
+async fn an_upgrade_does_not_disconnect_an_agent_of_0_2() {
+    let site = Site::new();
+    let mut view = node();
+    view.node.facts.agent = "0.2.0".into();
+    let script = move |request: &Request, _| match request {
+        Request::ListNodes => Ok(Response::Nodes(vec![view.clone()])),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, &upgrade(&site)).await.check(2, &["node h1 has version 0.2.0", "Nothing was changed"]);
 }
 
 /// Three managers that answer: m1 leads, and m2 is still to be upgraded.

@@ -12,7 +12,7 @@ use model::{
     cluster::{ClusterSettings, Object, ObjectKind, Ownership, Token},
     command::{Command, Rejection},
     container::{Mount, MountSource},
-    id::{DeployTokenId, MemberId, NetworkId, RequestId, ServiceId, TokenId},
+    id::{DeployTokenId, MemberId, NetworkId, RequestId, ServiceId, TokenId, UserId},
     identity::{Identity, JoinRole},
     item::ItemKind,
     network::{NetworkSpec, base_of},
@@ -39,8 +39,6 @@ use crate::{
 
 /// Letters of an id that `docker service ls` shows.
 const SHOWN_ID: usize = 12;
-/// What older managers could not keep of a node.
-const RESOURCES: &str = "a counted resource of a node";
 
 /// What a change turns into.
 enum Work {
@@ -222,14 +220,16 @@ impl Manager {
                     }
                     _ => error,
                 })?;
-                let spec = self.pinned(self.plain(self.in_a_network(spec, None))?)?;
-                let spec = self.signed(spec.clone(), &spec.name, None)?;
+                self.check_startable(&spec)?;
+                let spec = self.pinned(self.in_a_network(spec, None))?;
+                let spec = self.signed(spec.clone(), &spec.name, None);
                 Command::CreateService { id: ServiceId(self.next_id()), spec }
             }
             Request::UpdateService { service, expected, spec } => {
                 let old = self.store.resolve_service(&service)?;
                 self.host_ports_are_free(Some(old), &spec)?;
-                let spec = self.pinned(self.plain(self.in_a_network(spec, Some(&old.spec)))?)?;
+                self.check_startable(&spec)?;
+                let spec = self.pinned(self.in_a_network(spec, Some(&old.spec)))?;
                 self.has_one_writer(Some(old), None, &spec)?;
                 keeps_options(&old.spec, &spec)?;
                 if let Some(why) = control::excludes_home(&self.store, old, &spec) {
@@ -238,7 +238,7 @@ impl Manager {
                     let field = if has_same_mounts { "placement.constraints" } else { "container.mounts" };
                     return Err(vec![Problem { path: format!("template.{field}"), message: why }].into());
                 }
-                let (id, spec) = (old.id, self.signed(spec.clone(), &spec.name, Some(old))?);
+                let (id, spec) = (old.id, self.signed(spec.clone(), &spec.name, Some(old)));
                 let note = self.note_of_update(old, &spec);
                 // Nobody asked the registry for this request, and the tag may have moved just now.
                 if old.spec.template.container.image == spec.template.container.image
@@ -273,7 +273,6 @@ impl Manager {
             Request::CreateNetwork(spec) => self.network(spec)?,
             Request::RemoveNetwork(network) => self.remove_network(&network)?,
             Request::Put { object, expected, .. } => {
-                self.same_versions(&format!("a change of {}", object.kind().plural()))?;
                 self.may_plan(identity, &object)?;
                 self.has_one_spelling(&object)?;
                 self.shares_what_stays(&object)?;
@@ -283,7 +282,6 @@ impl Manager {
                 self.move_volume(volume, to.as_deref(), replace)?
             }
             Request::Delete { kind, name } => {
-                self.same_versions(&format!("a change of {}", kind.plural()))?;
                 if kind == ObjectKind::Volume {
                     self.store.may_forget_volume(&name)?;
                 }
@@ -293,18 +291,10 @@ impl Manager {
             Request::RemoveCron(name) => Command::RemoveCron { id: self.cron(&name)?.id },
             Request::SuspendCron { name, suspended } => self.suspend_cron(&name, suspended)?,
             Request::RunCron(name) => self.run_cron(&name)?,
-            Request::Rebalance => {
-                self.same_versions("a rebalance")?;
-                Command::MoveTasks(
-                    control::moves(&self.present()).into_iter().map(|moved| moved.task).collect(),
-                )
-            }
-            Request::CreateToken { role, ttl, uses, node_spec } => {
-                if !node_spec.resources.is_empty() {
-                    self.same_versions(RESOURCES)?;
-                }
-                self.token(role, ttl, uses, node_spec)
-            }
+            Request::Rebalance => Command::MoveTasks(
+                control::moves(&self.present()).into_iter().map(|moved| moved.task).collect(),
+            ),
+            Request::CreateToken { role, ttl, uses, node_spec } => self.token(role, ttl, uses, node_spec),
             Request::RevokeToken(id) => Command::RevokeToken { id },
             Request::SetSettings(settings) => self.settings(settings)?,
             Request::TransferLeader { to } => return Ok(Work::Transfer(to)),
@@ -331,6 +321,7 @@ impl Manager {
                 return Err(ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again"));
             }
             Request::Join(join) => {
+                self.check_joiner_version(&join)?;
                 let waits = self.await_approval(&join, &asked.origin)?;
                 return Ok(waits.map_or_else(|| Work::Issue(Issue::join(handle, *join)), Work::Answer));
             }
@@ -345,14 +336,13 @@ impl Manager {
             Request::FinishRotation { current, leave_behind } => {
                 self.finish_rotation(current, leave_behind)?
             }
-            Request::CreateUser(spec) => self.create_user(spec)?,
+            Request::CreateUser(spec) => Command::CreateUser { id: UserId(self.next_id()), spec },
             Request::UpdateUser { user, change } => self.update_user(&user, change)?,
             Request::RemoveUser(user) => self.remove_user(&user)?,
             Request::CertifyUser { user, csr } => {
                 return self.certify_user(handle, identity, &user, csr).map(Work::Issue);
             }
             Request::CreateDeployToken { spec, ttl, digest } => {
-                self.same_versions("a deploy token")?;
                 let expires = self.stamps.peek(self.now) + ttl;
                 Command::CreateDeployToken { id: DeployTokenId(self.next_id()), spec: *spec, digest, expires }
             }
@@ -518,10 +508,8 @@ impl Manager {
 
     fn update_node(&self, reference: &str, change: &NodeChange) -> Result<Command, ApiError> {
         let node = self.store.resolve_node(reference)?;
-        let mut spec = changed_spec(node, change);
-        spec.drains_if_room &= !self.store.has_old_manager();
+        let spec = changed_spec(node, change);
         if !change.resources.is_empty() {
-            self.same_versions(RESOURCES)?;
             let problems = model::validate::validate_node_spec(&spec);
             if !problems.is_empty() {
                 return Err(problems.into());
@@ -607,9 +595,6 @@ impl Manager {
             let present = self.store.cluster().map_or(&*read, |cluster| &cluster.settings);
             settings = settings.changed_since(&read, present);
         }
-        if !settings.volume_homes.is_empty() {
-            self.same_versions("the home of a volume")?;
-        }
         for (volume, home) in &settings.volume_homes {
             self.execs.not_restoring_elsewhere(volume, *home)?;
             self.keeps_home_while_moved(volume, *home)?;
@@ -618,28 +603,16 @@ impl Manager {
         if settings.volume_repository.is_empty() {
             settings.volume_repository = repository.cloned().unwrap_or_default();
         } else if Some(&settings.volume_repository) != repository {
-            self.same_versions("a repository for volumes")?;
             let name = &settings.volume_repository;
             self.store.item(ItemKind::Secret, name).ok_or_else(|| not_found("secret", name))?;
         }
-        let default_registry = self.store.default_registry();
-        // Clients of before know nothing of it, and mean something else.
+        // A client that leaves a setting out keeps its current value.
         if settings.default_registry == DefaultRegistry::Undeclared {
-            settings.default_registry = default_registry;
-        } else if settings.default_registry != default_registry {
-            self.same_versions("a default registry")?;
+            settings.default_registry = self.store.default_registry();
         }
-        let ownership = self.store.cluster().map(|cluster| cluster.settings.ownership).unwrap_or_default();
         if settings.ownership == Ownership::Undeclared {
-            settings.ownership = ownership;
-        } else if settings.ownership != ownership {
-            self.same_versions("the question of whose something is")?;
-        }
-        if self.store.cluster().is_some_and(|cluster| cluster.settings.pulls != settings.pulls) {
-            self.same_versions("a bound of pulls")?;
-        }
-        if settings.approve_managers {
-            self.same_versions("the approval of managers")?;
+            settings.ownership =
+                self.store.cluster().map(|cluster| cluster.settings.ownership).unwrap_or_default();
         }
         Ok(Command::SetSettings(settings))
     }
@@ -648,16 +621,12 @@ impl Manager {
     /// or node is: nodes would take its address for a container's.
     fn network(&mut self, spec: NetworkSpec) -> Result<Command, ApiError> {
         if spec.default {
-            self.same_versions("the default network of a team")?;
             let mut others = self.store.default_networks(&spec.labels).into_iter().map(|other| &other.spec);
             if let Some(other) = others.find(|other| other.labels == spec.labels && other.name != spec.name) {
                 let message =
                     format!("network \"{}\" is the default one of these labels already", other.name);
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }
-        }
-        if spec.internal {
-            self.same_versions("an internal network")?;
         }
         let pool = self.store.cluster().map(|cluster| cluster.settings.pool).unwrap_or_default();
         let managers = self.store.members().map(|member| member.address.as_str());
@@ -681,7 +650,8 @@ impl Manager {
         Ok(Command::CreateNetwork { id: NetworkId(self.next_id()), base, spec })
     }
 
-    /// Its services are asked for when the entry is applied; its crons here, as 0.2 did not.
+    /// Its services are asked for when the entry is applied; its crons here, because old log
+    /// entries must still apply without that check.
     fn remove_network(&self, reference: &str) -> Result<Command, ApiError> {
         let network = self.store.resolve_network(reference)?;
         let name = &network.spec.name;

@@ -286,8 +286,9 @@ impl Manager {
         if self.store.audit_ends().is_some() || self.store.cluster().is_none() {
             return;
         }
-        let all_know = self.store.members().all(|member| member.version == self.config.version);
-        if all_know && !self.proposals.any(|purpose| matches!(purpose, Purpose::BeginAudit)) {
+        if self.all_report_own_version()
+            && !self.proposals.any(|purpose| matches!(purpose, Purpose::BeginAudit))
+        {
             self.propose_own(Command::BeginAudit, Purpose::BeginAudit);
         }
     }

@@ -22,13 +22,12 @@ impl Manager {
     /// The entry that puts another authority in the present one's place.
     ///
     /// # Errors
-    /// A manager has an older version, there is no data key, or the lead has just come here.
+    /// There is no data key, or the lead has just come here.
     pub(crate) fn rotate_authority(
         &mut self,
         current: String,
         successor: Option<Box<Successor>>,
     ) -> Result<Command, ApiError> {
-        self.same_versions("another authority")?;
         let Some(successor) = successor else {
             // The lead came here after the shell had looked.
             return Err(ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again"));
@@ -41,10 +40,9 @@ impl Manager {
     /// The entry that ends the trust in the authority of before.
     ///
     /// # Errors
-    /// A manager has an older version, or is not heard: it may have crashed before it stored the
+    /// A manager is not heard: it may have crashed before it stored the
     /// certificate that it was issued, and would be shut out for good.
     pub(crate) fn finish_rotation(&self, current: String, leave_behind: bool) -> Result<Command, ApiError> {
-        self.same_versions("the end of a rotation")?;
         let alive = self.alive();
         let away = self.store.members().find(|member| !alive.contains(&member.id));
         // Of those that were issued none the state says so.

@@ -20,7 +20,6 @@ use crate::{
 
 impl Manager {
     pub(crate) fn set_cron(&mut self, spec: Arc<CronSpec>) -> Result<Command, ApiError> {
-        self.same_versions("a cron")?;
         let old = self.store.cron_by_name(&spec.name).map(|cron| &*cron.spec.job);
         self.has_one_writer(None, old, &spec.job)?;
         if old.is_none_or(|old| old.template.container.ports != spec.job.template.container.ports) {
@@ -28,7 +27,7 @@ impl Manager {
         }
         old.map_or(Ok(()), |old| keeps_options(old, &spec.job))?;
         runs_have_one_writer(self.store.cron_by_name(&spec.name), &spec)?;
-        let job = self.signed(self.pinned(self.in_a_network(spec.job.clone(), old))?, &spec.name, None)?;
+        let job = self.signed(self.pinned(self.in_a_network(spec.job.clone(), old))?, &spec.name, None);
         let spec = if job == spec.job { spec } else { Arc::new(CronSpec { job, ..(*spec).clone() }) };
         let next = self.next_time(&spec)?;
         Ok(Command::SetCron { id: CronId(self.next_id()), spec, next })
@@ -40,7 +39,6 @@ impl Manager {
     }
 
     pub(crate) fn run_cron(&mut self, name: &str) -> Result<Command, ApiError> {
-        self.same_versions("a run of a cron")?;
         let cron = self.cron(name)?;
         if cron.spec.overlap == Overlap::Forbid
             && let Some(run) = self.store.run_of_former_cron(cron)

@@ -214,13 +214,6 @@ impl Manager {
         let service = self.store.resolve_service(reference)?;
         // Where there is nothing to return to, trying says it better.
         let Some((differs, image)) = self.store.beyond_image_of_return(service, to) else { return Ok(()) };
-        let release = to.and_then(|to| service.release(to)).map(|release| &release.spec);
-        if release
-            .or(service.previous.as_ref())
-            .is_some_and(|to| to.template.force != service.spec.template.force)
-        {
-            self.same_versions("a way back across deployments of one tag")?;
-        }
         if !differs.is_empty() {
             let differs = differs.join(", ");
             let why = format!("the release to return to differs in more than its image ({differs})");
@@ -232,6 +225,7 @@ impl Manager {
         }
         // A way back has no canaries.
         let is_undone = to.is_none() && service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
+        let release = to.and_then(|to| service.release(to)).map(|release| &release.spec);
         let target = release.or(service.previous.as_ref()).filter(|_| !is_undone);
         let was_done = |target: &Arc<ServiceSpec>| {
             let mut done = service.releases.iter().filter(|it| it.result == ReleaseResult::Done);

@@ -47,7 +47,6 @@ impl Manager {
             // The lead came here after the shell had looked.
             return Err(ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again"));
         };
-        self.same_versions("a session of a pipeline")?;
         let bindings = self.store.bindings();
         let chosen = choose(bindings, &proof.issuer, named.as_deref(), &proof.claims);
         let chosen = chosen.map_err(|why| {

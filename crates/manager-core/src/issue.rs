@@ -11,7 +11,7 @@ use model::{
     command::{Answer, Command},
     id::{MemberId, NodeId, RequestId, TokenId, UserId},
     identity::{Identity, JoinRole},
-    node::{Facts, Node},
+    node::Facts,
     request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest, Reply, Response},
 };
 use store::Applied;
@@ -164,10 +164,6 @@ impl Manager {
             let message = format!("{identity} cannot re-enrol: that is for nodes");
             return Err(ApiError::new(ErrorCode::Denied, message));
         };
-        // Later ones know the entry, and an upgrade may wait long for a manager that is off.
-        if self.store.has_old_manager() {
-            self.same_versions("a re-enrolment")?;
-        }
         let ReenrolRequest { csr, serial, key, own, .. } = request;
         let node = self.store.node(id).ok_or_else(|| not_found("node", &id.to_string()))?;
         let proven = match &node.key {
@@ -209,17 +205,13 @@ impl Manager {
             }
             let serial = cluster.last_serial + 1;
             let member = MemberId(cluster.last_member.0 + 1);
-            // An older manager would not note them.
-            let notes = !self.store.has_old_manager();
-            let key = issue.key.clone().filter(|_| notes);
+            let key = issue.key.clone();
             let command = match issue.subject.clone() {
                 Subject::NewNode { token, facts } => {
-                    let facts = if notes { *facts } else { facts.with_newer_fields_of(&Facts::default()) };
-                    Command::JoinNode { id: NodeId(self.next_id()), token, facts, serial, key }
+                    Command::JoinNode { id: NodeId(self.next_id()), token, facts: *facts, serial, key }
                 }
                 Subject::NewMember { token, name, address, fingerprint } => {
-                    // An older manager would add another member.
-                    let former = self.member_at(&name, &address).filter(|_| notes);
+                    let former = self.member_at(&name, &address);
                     let replaces = former.map(|former| former.id);
                     Command::JoinMember { id: member, token, name, address, serial, fingerprint, replaces }
                 }
@@ -229,7 +221,7 @@ impl Manager {
                 Subject::Known(Identity::Node(id)) => {
                     Command::CertificateIssued { serial, node: Some(id), proven: None, member: None, key }
                 }
-                Subject::Known(Identity::Manager(id)) if notes => Command::CertificateIssued {
+                Subject::Known(Identity::Manager(id)) => Command::CertificateIssued {
                     serial,
                     node: None,
                     proven: None,
@@ -314,11 +306,8 @@ impl Manager {
         self.act(Action::Sign { job, csr: issue.csr, identity, serial, life });
     }
 
-    /// Beside a manager of 0.2 a node joins without its key being noted.
     fn has_key(&self, node: NodeId, issue: &Issue) -> bool {
-        let is_same =
-            |node: &Node| node.key == issue.key || (node.key.is_none() && self.store.has_old_manager());
-        self.store.node(node).is_some_and(is_same)
+        self.store.node(node).is_some_and(|node| node.key == issue.key)
     }
 
     fn is_of(&self, id: UserId, admitted: &Admitted) -> bool {

@@ -57,7 +57,6 @@ fn versions_in(container: &ContainerSpec, kind: ItemKind) -> impl Iterator<Item 
 
 impl Manager {
     pub(crate) fn create_item(&mut self, spec: ItemSpec, value: &Clear) -> Result<Command, ApiError> {
-        self.same_versions(&format!("a {}", spec.kind))?;
         let version = self.sealed_version(&spec, 1, value)?;
         Ok(Command::CreateItem { spec, version })
     }
@@ -70,7 +69,6 @@ impl Manager {
         has_to_be_same: bool,
         mut except: Vec<String>,
     ) -> Result<Command, ApiError> {
-        self.same_versions(&format!("a {kind}"))?;
         let item = self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
         let spec = item.spec.clone();
         let is_certificate = kind == ItemKind::Secret && self.store.certified_by(&name).next().is_some();
@@ -266,7 +264,6 @@ impl Manager {
         let mut problems = Vec::new();
         for (position, port) in spec.ports.iter().enumerate() {
             if port.ordered().is_some() {
-                self.same_versions("a certificate that the managers order")?;
                 let hosts = port.http.iter().flat_map(|http| &http.hosts);
                 let strange = hosts.filter(|host| authority_for(self.store.acme(), host).is_none());
                 problems.extend(strange.map(|host| Problem {
@@ -277,7 +274,6 @@ impl Manager {
                 }));
             }
             let Some(name) = port.certificate() else { continue };
-            self.same_versions("a certificate that is a secret")?;
             let path = format!("ports[{position}].http.tls.secret");
             match self.store.item(ItemKind::Secret, name) {
                 None => {
@@ -303,7 +299,6 @@ impl Manager {
         if !spec.template.container.has_files() {
             return Ok(spec);
         }
-        self.same_versions("what mounts a secret or config")?;
         let mut spec = (*spec).clone();
         let mut problems = Vec::new();
         let container = spec.template.container.clone();

@@ -226,9 +226,8 @@ impl Manager {
     /// A new data key.
     ///
     /// # Errors
-    /// There is none to be followed, or not every manager knows what it is.
+    /// There is no data key yet, or one is being created.
     pub(crate) fn rotate_key(&mut self, asked: &Asked) -> Result<(), ApiError> {
-        self.same_versions("a new data key")?;
         if self.store.data_keys().is_none_or(DataKeys::is_empty) || self.keys.making.is_some() {
             let message = "a data key is being made just now; retry in a moment";
             return Err(ApiError::new(ErrorCode::Unavailable, message));
@@ -269,7 +268,7 @@ impl Manager {
             return;
         }
         if keys.is_empty() {
-            if self.all_can_read() {
+            if self.all_report_own_version() {
                 self.make_key(None);
             }
             return;
@@ -277,7 +276,7 @@ impl Manager {
         if let Some(next) = keys.next() {
             // It was lost with its maker.
             let is_kept = self.store.members().any(|member| member.key >= Some(next.id));
-            if !is_kept && self.missing_key() == Some(next.id) && self.all_can_read() {
+            if !is_kept && self.missing_key() == Some(next.id) && self.all_report_own_version() {
                 return self.make_key(None);
             }
             // A certificate that came before the step is applied would be sealed with the old key.
@@ -285,15 +284,10 @@ impl Manager {
                 return;
             }
         }
-        let sealed = !self.store.is_in_clear() || !self.all_can_read();
+        let sealed = !self.store.is_in_clear() || !self.all_report_own_version();
         let settled = keys.known.len() == 1 && keys.next().is_none() && sealed;
         let Some(command) = (!settled).then(|| self.next_key_step()).flatten() else { return };
         self.propose_step(command);
-    }
-
-    /// A member that was not heard yet may have an older program, which could not read the entry.
-    fn all_can_read(&self) -> bool {
-        self.store.members().all(|member| !member.is_unheard()) && !self.store.has_old_manager()
     }
 
     fn propose_step(&mut self, command: Command) {
@@ -308,7 +302,7 @@ impl Manager {
         if keys.next().is_some() {
             return self.key_to_use().map(|id| Command::UseKey { id });
         }
-        if self.store.is_in_clear() && self.all_can_read() {
+        if self.store.is_in_clear() && self.all_report_own_version() {
             return self.reseal_other(keys.active);
         }
         let old = keys.known.iter().map(|record| record.id).find(|id| *id < keys.active)?;

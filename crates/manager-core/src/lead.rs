@@ -205,6 +205,11 @@ impl Manager {
             volume_moves: VolumeMoves::default(),
         });
         self.found_cluster();
+        // After an upgrade this comes first: followers judge the leader by its recorded version.
+        let own = self.store.member(self.config.member);
+        if own.is_some_and(|own| !own.is_unheard() && own.version != self.config.version) {
+            self.record_own_address();
+        }
         self.admit_waiting_sessions();
         self.take_parked();
     }
@@ -311,7 +316,7 @@ impl Manager {
     fn decide(&mut self) {
         let now = self.stamps.peek(self.now);
         let mono = self.now.mono;
-        // Until its version is on record, decisions that older managers cannot read look safe.
+        // Which nodes are outdated follows from the managers' recorded versions.
         let own = self.store.member(self.config.member);
         if own.is_some_and(|own| own.version != self.config.version) {
             return;

@@ -73,6 +73,7 @@ mod tags;
 mod tell;
 mod traffic;
 mod users;
+mod versions;
 mod views;
 mod volume_data;
 mod volume_failovers;

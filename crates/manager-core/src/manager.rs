@@ -68,6 +68,8 @@ pub struct Manager {
     pub(crate) old_until: u64,
     /// The term of the last entry applied: this member serves when it is its own.
     applied_term: u64,
+    /// The term of the last applied entry that carried a command; 0 before the first.
+    pub(crate) entry_term: u64,
     pub(crate) stamps: Stamps,
     pub(crate) proposals: Proposals,
     pub(crate) queries: Queries,
@@ -161,6 +163,7 @@ impl Manager {
             incoming: None,
             old_until,
             applied_term,
+            entry_term: 0,
             proposals: Proposals::default(),
             queries: Queries::default(),
             leases: Leases::default(),
@@ -440,6 +443,7 @@ impl Manager {
             self.stamps.hear(entry.at, self.now);
         }
         let applied = self.store.apply(index, &entry);
+        self.entry_term = term;
         self.note_changes(&applied.changes);
         match &entry.command {
             Command::AddKey { .. } => self.on_key_added(),

@@ -85,7 +85,10 @@ impl Manager {
             Err(error) => return self.warn(format!("member {from} sent what cannot be read: {error}")),
         };
         match message {
-            PeerMessage::Raft(message) => self.on_raft(from, *message),
+            PeerMessage::Raft(message) => {
+                self.on_raft(from, *message);
+                self.halt_under_unsupported_leader();
+            }
             PeerMessage::About { address, version, key, disk, backs_up } => {
                 if backs_up {
                     self.on_schedule_heard();

@@ -159,6 +159,8 @@ impl Manager {
             self.queries.parked.push_back(ask);
         } else if ask.request.is_read() {
             self.queries.next.push(ask);
+        } else if let Err(error) = self.check_not_upgrading(&ask) {
+            self.reply(ask.handle, Err(error));
         } else {
             self.change(ask);
         }

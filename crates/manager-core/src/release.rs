@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use model::{
     command::Command,
-    compat,
     id::NodeId,
     item::ItemKind,
     request::{ApiError, ErrorCode},
@@ -43,9 +42,6 @@ impl Manager {
         let (id, expected) = (service.id, service.generation);
         let again = service.spec.template.container.has_image(&image);
         let overtakes = note.despite_freeze.is_some() && self.waits_for_freeze(service);
-        if overtakes {
-            self.same_versions("overtaking a release that waits")?;
-        }
         if again && !self.is_moved(service, &image)? {
             // Applied, it makes no release, and a retry is answered alike.
             let despite_freeze = note.despite_freeze.filter(|_| overtakes);
@@ -56,17 +52,11 @@ impl Manager {
         if service.is_rolling() && !overtakes {
             return Err(ApiError::new(ErrorCode::Conflict, busy(&self.present(), service)));
         }
-        if note.canary.is_some() {
-            self.same_versions("canaries")?;
-        }
         if !note.at_next_window && note.despite_freeze.is_none() {
             let tasks = self.store.tasks_of_service(id).filter(|task| task.is_active());
             let nodes = tasks.filter_map(|task| task.node);
             let hint = "--at-next-window brings it then; whoever operates the cluster may say --despite-freeze REASON";
             self.not_frozen(nodes, hint)?;
-        }
-        if again {
-            self.same_versions("a deployment of a tag that means something else by now")?;
         }
         let mut spec = (*service.spec).clone();
         spec.template.container.image = image;
@@ -75,7 +65,7 @@ impl Manager {
         if !problems.is_empty() {
             return Err(problems.into());
         }
-        let mut spec = self.signed(Arc::new(spec), &service.spec.name, Some(service))?;
+        let mut spec = self.signed(Arc::new(spec), &service.spec.name, Some(service));
         if again && spec.template.container.image != service.spec.template.container.image {
             // It is named by another digest, which is change enough.
             Arc::make_mut(&mut spec).template.force = service.spec.template.force;
@@ -108,8 +98,8 @@ impl Manager {
             job: new_values(&old.spec, next),
             // Those that the service declares are as it declares them next.
             canary: holding.filter(|policy| old.spec.update.canary.as_ref() != Some(policy)).cloned(),
-            skips_unfinished: self.may_skip(old) || (is_on_trial && !self.store.has_old_manager()),
-            keeps_targets: has_ports && !self.store.has_old_manager(),
+            skips_unfinished: self.may_skip(old) || is_on_trial,
+            keeps_targets: has_ports,
             ..ReleaseNote::default()
         }
     }
@@ -119,7 +109,7 @@ impl Manager {
     pub(crate) fn may_skip(&self, service: &Service) -> bool {
         let secrets = &service.spec.template.container.secrets;
         let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
-        !self.store.has_old_manager() && service.previous.as_ref().is_some_and(is_same)
+        service.previous.as_ref().is_some_and(is_same)
     }
 
     pub(crate) fn return_to(
@@ -140,14 +130,8 @@ impl Manager {
             );
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        if note.despite_freeze.is_some() && service.is_rolling() {
-            self.same_versions("overtaking a release that waits")?;
-        }
         let earlier = || service.previous.is_none().then(|| Some(service.earlier()?.number))?;
         let to = to.or_else(earlier);
-        if to.is_some() {
-            self.same_versions("a way back to a release by its number")?;
-        }
         // That only lets the way back go on which has begun.
         let goes_on = (to.is_none() && note.despite_freeze.is_some())
             && service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
@@ -164,10 +148,7 @@ impl Manager {
         if let Some(why) = why.filter(|_| !goes_on) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
-        let paused = service
-            .rollout
-            .as_ref()
-            .filter(|it| it.state == RolloutState::Paused && !self.store.has_old_manager());
+        let paused = service.rollout.as_ref().filter(|it| it.state == RolloutState::Paused);
         let paused_for = paused.map(|rollout| rollout.message.clone()).unwrap_or_default();
         Ok(Command::RollbackService {
             id,
@@ -244,7 +225,6 @@ impl Manager {
         step: RolloutStep,
     ) -> Result<Command, ApiError> {
         let service = self.store.resolve_service(reference)?;
-        self.same_versions("steering a rollout")?;
         let release = release.unwrap_or(service.template);
         Ok(Command::SteerRollout { id: service.id, release, step })
     }
@@ -263,12 +243,10 @@ impl Manager {
         }
     }
 
-    /// A declaration that every manager can read: until the last one is upgraded `auto` is written as what it comes to.
-    pub(crate) fn plain(&self, spec: Arc<ServiceSpec>) -> Result<Arc<ServiceSpec>, ApiError> {
-        if let Some(what) = compat::unknown_to_old_manager(&spec) {
-            self.same_versions(what)?;
-        }
-        if let Some(way) = control::needs_in_a_circle(&self.store, &spec) {
+    /// # Errors
+    /// The service would wait for itself, or for a lease that its own predecessor holds.
+    pub(crate) fn check_startable(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
+        if let Some(way) = control::needs_in_a_circle(&self.store, spec) {
             let message = format!("needs: \"{}\" would wait for itself, by {}", spec.name, way.join(", "));
             return Err(ApiError::new(ErrorCode::Invalid, message));
         }
@@ -276,16 +254,7 @@ impl Manager {
             let message = "update.order: start-first: the old and the new container would have the lease at once; write auto or stop-first";
             return Err(ApiError::new(ErrorCode::Invalid, message));
         }
-        if !self.store.has_old_manager() {
-            return Ok(spec);
-        }
-        let start_first = spec.order().start_first;
-        let mut spec = (*spec).clone();
-        if spec.update.order == UpdateOrder::Auto {
-            spec.update.order = if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
-        }
-        compat::shorten_tries(&mut spec);
-        Ok(Arc::new(spec))
+        Ok(())
     }
 
     /// A declaration that names no network is in the default one of its labels.
@@ -294,28 +263,6 @@ impl Manager {
         let mut spec = (*spec).clone();
         spec.template.container.networks = vec![network.spec.name.clone()];
         Arc::new(spec)
-    }
-
-    /// What an older manager could not read does not come into the log while there is one.
-    pub(crate) fn same_versions(&self, what: &str) -> Result<(), ApiError> {
-        let Some((member, version)) = self.other_version() else { return Ok(()) };
-        let message = format!(
-            "{what} must wait until all managers are upgraded: {member} still has version {version}, the leader has {}",
-            self.config.version
-        );
-        Err(ApiError::new(ErrorCode::Conflict, message))
-    }
-
-    /// Whether the state knows managers of this version only.
-    pub fn runs_one_version(&self) -> bool {
-        self.store.members().next().is_some() && self.other_version().is_none()
-    }
-
-    /// A manager with another version than this one, as far as the state knows.
-    fn other_version(&self) -> Option<(&str, &str)> {
-        let other = |version: &str| !version.is_empty() && version != self.config.version;
-        let member = self.store.members().find(|member| other(&member.version))?;
-        Some((&member.name, &member.version))
     }
 }
 

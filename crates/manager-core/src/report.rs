@@ -8,11 +8,7 @@ use model::{
     task::Observed,
 };
 
-use crate::{
-    Action, Manager, SpaceState,
-    proposal::Purpose,
-    session::{Session, State},
-};
+use crate::{Action, Manager, SpaceState, proposal::Purpose, session::State};
 
 /// Bytes of reports in one entry, roughly; the rest follows in the next. An entry that the log does
 /// not take ends the leader.
@@ -108,10 +104,8 @@ impl Manager {
         self.sessions.reporting.insert(connection);
     }
 
-    /// What of an agent's facts goes into the log now. A manager of 0.2 would drop the newer fields
-    /// and have another state than the others, so they wait until the last manager is upgraded.
+    /// Returns an agent's facts as they go into the log, and notes the volumes that its node has lost.
     pub(crate) fn facts_to_record(&mut self, node: NodeId, mut facts: Facts) -> Facts {
-        self.sessions.withheld.remove(&node);
         let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
         facts.keep_engine_facts_of(known);
         // It would get what constraints bind to that name, with its secrets.
@@ -124,33 +118,11 @@ impl Manager {
         let lost: Vec<String> =
             known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
         lost.into_iter().for_each(|volume| self.note_loss(node, volume));
-        let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
-        if facts.has_old_agent() || !known.has_old_agent() || !self.store.has_old_manager() {
-            return facts;
-        }
-        self.sessions.withheld.insert(node, facts.clone());
-        facts.with_newer_fields_of(known)
-    }
-
-    fn take_withheld_facts(&mut self) {
-        if self.sessions.withheld.is_empty() || self.store.has_old_manager() {
-            return;
-        }
-        for (node, facts) in std::mem::take(&mut self.sessions.withheld) {
-            match self.sessions.of_node(node) {
-                Some((connection, Session { state: State::Open(_), .. })) => {
-                    self.take_facts(connection, facts)
-                }
-                Some(_) => drop(self.sessions.withheld.insert(node, facts)),
-                // Its next greeting has them.
-                None => {}
-            }
-        }
+        facts
     }
 
     /// One entry per node is on its way at a time; what comes meanwhile is folded into the next.
     pub(crate) fn propose_reports(&mut self) {
-        self.take_withheld_facts();
         if self.sessions.reporting.is_empty() || self.space == SpaceState::Exhausted {
             return;
         }

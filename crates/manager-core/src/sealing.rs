@@ -148,7 +148,6 @@ impl Manager {
         spec: Box<LoginMethodSpec>,
         password: Option<Password>,
     ) -> Result<Command, ApiError> {
-        self.same_versions("a login method")?;
         let password = password.map(|password| self.sealed_account(&spec, &password)).transpose()?;
         Ok(Command::SetLoginMethod { spec, password })
     }

@@ -122,9 +122,6 @@ impl Manager {
         }
         let judge = |(task, service, rollout)| judge(store, task, service, rollout, sights);
         let faults: Vec<Command> = judged.into_iter().filter_map(judge).collect();
-        if self.store.has_old_manager() {
-            return;
-        }
         faults.into_iter().for_each(|command| self.propose_own(command, Purpose::Nobody));
     }
 }

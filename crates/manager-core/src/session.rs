@@ -163,8 +163,6 @@ pub(crate) struct Sessions {
     pub(crate) by_node: BTreeMap<NodeId, u64>,
     /// Connections with something to record.
     pub(crate) reporting: BTreeSet<u64>,
-    /// Facts that are recorded whole when all managers have one version.
-    pub(crate) withheld: BTreeMap<NodeId, Facts>,
     silent_until: BTreeSet<(Instant, u64)>,
     rivals: BTreeMap<NodeId, Rival>,
     doubles: BTreeMap<NodeId, Double>,

@@ -14,7 +14,7 @@ use model::{
         signing::{choose, is_signed, signers, why_not},
     },
     registry::{HUB, ImageName, is_named, tells_registry},
-    request::{ApiError, Request},
+    request::Request,
     service::{ImagePin, Service, ServiceSpec},
     signature::{FoundSignature, ImageSignature},
 };
@@ -73,27 +73,21 @@ impl Manager {
 
     /// A declaration with the signatures that its policies ask for, as far as they are known, and its image by the digest that was
     /// signed. `name`: that by which policies know it.
-    ///
-    /// # Errors
-    /// A manager of another version would not know them.
     pub(crate) fn signed(
         &self,
         spec: Arc<ServiceSpec>,
         name: &str,
         old: Option<&Service>,
-    ) -> Result<Arc<ServiceSpec>, ApiError> {
+    ) -> Arc<ServiceSpec> {
         let Proof { image, signatures } = self.proof(&known_as(&spec, name), old);
-        if !signatures.is_empty() {
-            self.same_versions("a signed image")?;
-        }
         let container = &spec.template.container;
         if container.image == image && container.signatures == signatures {
-            return Ok(spec);
+            return spec;
         }
         let mut spec = (*spec).clone();
         spec.template.container.image = image;
         spec.template.container.signatures = signatures;
-        Ok(Arc::new(spec))
+        Arc::new(spec)
     }
 
     fn proof(&self, spec: &ServiceSpec, old: Option<&Service>) -> Proof {

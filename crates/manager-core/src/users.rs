@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use model::{
-    access::{UserChange, UserSpec, Verb, Whoami},
+    access::{UserChange, Verb, Whoami},
     cluster::ObjectKind,
     command::{Command, Rejection},
     id::UserId,
@@ -24,11 +24,6 @@ use crate::{
 };
 
 impl Manager {
-    pub(crate) fn create_user(&mut self, spec: UserSpec) -> Result<Command, ApiError> {
-        self.same_versions("a user")?;
-        Ok(Command::CreateUser { id: UserId(self.next_id()), spec })
-    }
-
     pub(crate) fn update_user(&mut self, reference: &str, change: UserChange) -> Result<Command, ApiError> {
         let missing = match self.store.resolve_user(reference) {
             Ok(user) => return Ok(Command::UpdateUser { id: user.id, change }),
@@ -44,7 +39,6 @@ impl Manager {
             Provider::Oidc(_) => user.to_owned(),
         };
         let name = user_name(method, &user).map_err(|why| ApiError::new(ErrorCode::Invalid, why))?;
-        self.same_versions("a user who is disabled while not logged in")?;
         Ok(Command::DisableLogin { id: UserId(self.next_id()), method: method.to_owned(), name })
     }
 

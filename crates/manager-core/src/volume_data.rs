@@ -50,10 +50,6 @@ impl Manager {
         volume: &str,
         mut exec: Box<Exec>,
     ) -> Result<Opening, ApiError> {
-        // A failover or move that has stopped services must come to its end.
-        if !matches!(identity, Identity::Manager(_)) || self.store.has_old_manager() {
-            self.same_versions("a backup of a volume")?;
-        }
         let Work::Data(work) = &mut exec.work else {
             return Err(ApiError::new(ErrorCode::Internal, "a command in a task was taken for a backup"));
         };

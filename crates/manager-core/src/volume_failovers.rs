@@ -92,7 +92,7 @@ impl Manager {
             Some((self.first_step(&lost, to)?, lost.volume))
         };
         let next = lost.into_iter().filter(is_due).find_map(successor);
-        let Some((moving, volume)) = next.filter(|_| !self.store.has_old_manager()) else { return };
+        let Some((moving, volume)) = next else { return };
         let names = [moving.from, moving.to].map(|node| self.node_name(node));
         if !moving.is_in_place() {
             self.warn(format!("node {} takes volume {volume} over from node {}", names[1], names[0]));

@@ -146,7 +146,6 @@ impl Manager {
         to: Option<&str>,
         replace: bool,
     ) -> Result<Command, ApiError> {
-        self.same_versions("the move of a volume")?;
         let known = self.volume(&volume).ok_or_else(|| not_found("volume", &volume))?;
         let under_way = known.spec.moving.as_deref().filter(|moving| moving.is_under_way());
         let owner = self.store.service_by_name(&known.spec.service);

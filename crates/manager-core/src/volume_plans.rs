@@ -296,7 +296,7 @@ impl Manager {
     /// Suspends the schedule of a volume that somebody has removed at its home, and lets it go on
     /// when somebody has restored it there or backed it up.
     fn follow_data(&mut self, end: &ExecEnd) {
-        let Some(node) = end.node.filter(|_| end.done && !self.store.has_old_manager()) else { return };
+        let Some(node) = end.node.filter(|_| end.done) else { return };
         let Some(spec) = self.volume(&end.task).map(|volume| &volume.spec) else { return };
         let restore = DataTask::Restore { snapshot: String::new(), replace: false };
         let (suspended, note) = match &*end.verb {
@@ -397,16 +397,12 @@ impl Manager {
             |moving: &VolumeMove| moving.is_under_way() && (moving.failover.is_some() || moving.from != node);
         let is_replaced = spec.outdated || spec.moving.as_deref().is_some_and(replaces);
         let is_home = self.node_with(volume, &work).is_ok_and(|home| home == node);
-        (is_home && !is_replaced && !self.store.has_old_manager()).then_some(spec)
+        (is_home && !is_replaced).then_some(spec)
     }
 
     /// Keeps what became of a backup; empty: it is good.
     fn note_volume_backup(&mut self, name: &str, problem: &str) {
         let Some(volume) = self.volume(name) else { return };
-        // They cannot read it; the backup is made again.
-        if self.store.has_old_manager() {
-            return;
-        }
         if problem.is_empty() || volume.spec.backup_problem != problem {
             let (volume, problem) = (name.to_owned(), cut(problem, MAX_TEXT));
             self.propose_own(Command::NoteBackup { volume, problem }, Purpose::Nobody);

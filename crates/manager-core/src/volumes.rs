@@ -19,10 +19,6 @@ const SPARE: usize = 256;
 
 impl Manager {
     pub(crate) fn note_owners(&mut self, command: &Command) {
-        // They cannot read it. What is declared meanwhile is noted with its next change, or when it goes.
-        if self.store.has_old_manager() {
-            return;
-        }
         let of_cron = |spec: &model::cron::CronSpec| {
             Cow::Owned(ServiceSpec { name: spec.name.clone(), ..(*spec.job).clone() })
         };

@@ -509,11 +509,6 @@ impl Member {
     pub fn is_unheard(&self) -> bool {
         self.version.is_empty()
     }
-
-    /// Whether it runs 0.2 or an earlier version, which cannot read the entries that came with 0.3.
-    pub fn is_old(&self) -> bool {
-        ["0.0.", "0.1.", "0.2."].iter().any(|old| self.version.starts_with(old))
-    }
 }
 
 /// A join token. Its secret is not kept: it is an HMAC of the token's id under the authority's key, so that a repeated

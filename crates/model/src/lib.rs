@@ -8,7 +8,7 @@
 //! one fills what is missing with the default; a change of meaning needs a new field or a new format version.
 //!
 //! Read in this order: [`id`], [`time`], [`service`], [`rollout`], [`release`], [`hook`], [`job`], [`cron`], [`container`], [`counted`], [`security`], [`probe`], [`network`], [`placement`], [`node`], [`task`], [`declared`], [`cluster`], [`sealed`], [`item`], [`template`], [`volume`], [`share`], [`registry`], [`signature`], [`policy`], [`access`], [`deployer`],
-//! [`route`], [`acme`], [`command`], [`session`], [`request`], [`obstacle`], [`event`], [`identity`], [`audit`], [`validate`], [`hidden`], [`printable`], [`legacy`].
+//! [`route`], [`acme`], [`command`], [`session`], [`request`], [`obstacle`], [`event`], [`identity`], [`audit`], [`validate`], [`hidden`], [`printable`], [`version`], [`legacy`].
 
 /// Text for people is what is stored: serde writes a variant's name into a formatter.
 macro_rules! display_as_stored {
@@ -103,4 +103,5 @@ mod text;
 pub mod time;
 pub mod traffic;
 pub mod validate;
+pub mod version;
 pub mod volume;

@@ -159,17 +159,6 @@ impl Facts {
             && !self.volumes.contains(name)
     }
 
-    /// The same with `known`'s values in the fields that 0.2 does not have.
-    pub fn with_newer_fields_of(self, known: &Self) -> Self {
-        Self {
-            volumes: known.volumes.clone(),
-            devices: known.devices.clone(),
-            standby: known.standby,
-            engine_lost: known.engine_lost && !self.engine_ok,
-            ..self
-        }
-    }
-
     /// An agent that has not reached its engine since it started knows of no volumes. Those that
     /// the node had are still there, and their replicas must not begin elsewhere without them.
     /// Nor has the node shrunk.

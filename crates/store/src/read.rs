@@ -369,12 +369,6 @@ impl Store {
         self.index.template_uses.get(&(service, template)).copied().unwrap_or(0)
     }
 
-    /// Whether a manager is [too old](Member::is_old) for what the others decide and note by
-    /// themselves. Later versions that differ hold up none of that.
-    pub fn has_old_manager(&self) -> bool {
-        self.members().any(Member::is_old)
-    }
-
     /// Whether a task runs what its service declares now: the newest template, or one of the same contents and the same
     /// image (after a rollback the tasks that were never replaced), on a node where that may run. False when the service is gone.
     pub fn is_current(&self, task: &Task) -> bool {

@@ -10,6 +10,7 @@ use model::{
     id::MemberId,
     node::{NodeClass, NodeState},
     request::{ErrorCode, MemberStatus, NodeView},
+    version::{OLDEST_SUPPORTED, is_unsupported},
 };
 use semver::Version;
 
@@ -45,7 +46,7 @@ struct Upgrade<'a> {
 /// `upgrade`
 ///
 /// # Errors
-/// Something is newer already, managers are missing, or it was interrupted. What fails on a host is said there.
+/// Something is newer already or too old, managers are missing, or it was interrupted. What fails on a host is said there.
 pub async fn upgrade(session: &Session, flags: &args::Upgrade) -> Result<Code, Failure> {
     let client = session.client()?;
     client.wait_longer();
@@ -55,6 +56,7 @@ pub async fn upgrade(session: &Session, flags: &args::Upgrade) -> Result<Code, F
     let mut nodes = nodes(&client).await?;
     // The managers list them as they joined, which an admin cannot foresee.
     nodes.sort_by(|one, other| one.node.facts.hostname.cmp(&other.node.facts.hostname));
+    refuse_unsupported(&members, &nodes)?;
     refuse_downgrade(&members, &nodes, (&new_manager, &new_agent))?;
 
     let upgrade = Upgrade {
@@ -67,6 +69,21 @@ pub async fn upgrade(session: &Session, flags: &args::Upgrade) -> Result<Code, F
     let mut reports = upgrade.managers(members, &new_manager).await?;
     reports.extend(upgrade.nodes(nodes, &new_agent, flags.flags.parallel).await?);
     Ok(upgrade.board.conclude(session, &reports, &[Outcome::Failed, Outcome::NotBegun]))
+}
+
+/// New managers cannot run beside an unsupported one, and would disconnect an unsupported agent. A
+/// node that is down has no connection to lose, and is upgraded like any other.
+fn refuse_unsupported(members: &[MemberStatus], nodes: &[NodeView]) -> Result<(), Failure> {
+    let managers = members.iter().map(|status| ("manager", &status.member.name, &status.member.version));
+    let ready = nodes.iter().map(|view| &view.node).filter(|node| node.state == NodeState::Ready);
+    let agents = ready.map(|node| ("node", &node.facts.hostname, &node.facts.agent));
+    match managers.chain(agents).find(|(_, _, version)| is_unsupported(version)) {
+        Some((kind, name, version)) => Err(Failure::invalid(format!(
+            "{kind} {name} has version {version}, which cannot run beside this release. Run orchctl upgrade \
+             of version {OLDEST_SUPPORTED} first. Nothing was changed"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Nobody promises that an older version reads what a newer one wrote.
@@ -152,11 +169,7 @@ impl Upgrade<'_> {
             if facts.member != Some(member.id.to_string()) {
                 return Err(Failure::error(format!("ssh's {} is not that manager", host.destination())));
             }
-            // Managers of 0.2 do not know the question, and nothing is restored while there is one.
-            if !manager::members(self.client).await?.iter().any(|now| now.member.is_old()) {
-                await_data_work(self.client, (&self.board, &name), &host, (None, true), DATA_PATIENCE)
-                    .await?;
-            }
+            await_data_work(self.client, (&self.board, &name), &host, (None, true), DATA_PATIENCE).await?;
             let reached = may_restart(self.client, member.id).await?;
             let back = async || {
                 let members = manager::members(self.client).await?;

@@ -38,10 +38,6 @@ pub(crate) fn kept_of_surplus(replicas: u32, number: u32) -> usize {
 /// heard now.
 pub(crate) fn choose(store: &Store, service: &Service, silent: &BTreeSet<NodeId>) -> Option<Decision> {
     let Mode::Replicated(replicas) = service.spec.mode else { return None };
-    // Managers of before do not know this decision: until the last one is upgraded the highest slots go.
-    if store.has_old_manager() {
-        return None;
-    }
     let best = match service.spec.template.container.volumes().next().is_some() {
         true => waiting_last(store, service).or_else(|| with_data(store, service))?,
         false if has_surplus(store, service) => best_first(store, service, replicas, silent),

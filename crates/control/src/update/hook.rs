@@ -90,9 +90,7 @@ pub(crate) fn migrating<'s>(
 /// Writes down that a hook has not begun, so that nobody takes its migration for done.
 fn noted_as_waiting(store: &Store, service: &Service, rollout: &Rollout) -> Option<Next> {
     let has_begun = |task: &Task| task.template == rollout.target && task.node.is_some();
-    // A leader of before would start it without taking the note back.
     let is_new = (rollout.hook.is_some() && !rollout.hook_waits && rollout.resumed.is_none())
-        && !store.has_old_manager()
         && !store.tasks_of_slot(service.id, Slot::HOOK).any(has_begun);
     is_new.then(|| Next::Change(Rollout { hook_waits: true, ..rollout.clone() }))
 }

@@ -138,18 +138,6 @@ fn a_schedule_or_a_zone_that_means_nothing_is_refused_with_its_path() {
 }
 
 #[test]
-fn jobs_and_crons_wait_until_every_manager_can_read_them() {
-    let mut world = World::with_older_manager(23);
-    for request in [Request::CreateService(job("sum").into()), cron("12 4 * * *", "UTC")] {
-        let refused = world.insist(admin(), request).expect_err("refused");
-        assert_eq!(refused.code, ErrorCode::Conflict);
-        assert!(refused.message.contains("until all managers are upgraded"), "{}", refused.message);
-    }
-    world.insist(admin(), Request::CreateService(spec("web", 1).into())).expect("a service");
-    assert!(world.running().any(|(id, _)| id == ONE));
-}
-
-#[test]
 fn a_config_that_would_break_a_crons_next_run_is_refused() {
     let mut world = World::new(24);
     for (kind, name) in [(ItemKind::Secret, "key"), (ItemKind::Config, "conf")] {

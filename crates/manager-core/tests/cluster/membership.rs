@@ -11,10 +11,7 @@ use model::{
     request::{ErrorCode, Request, Response},
 };
 
-use crate::{
-    agent::Agent,
-    world::{ONE, THREE, TWO, World, admin},
-};
+use crate::world::{ONE, THREE, TWO, World, admin};
 
 fn waiting(world: &mut World) -> Vec<String> {
     match world.admin(Request::GetStatus) {
@@ -305,44 +302,6 @@ fn a_moved_manager_tells_its_new_address() {
                 .is_some_and(|member| member.address == "elsewhere:1" && member.version == "2")
         })
     });
-}
-
-#[test]
-fn the_first_upgraded_leader_decides_nothing_that_an_older_manager_cannot_read() {
-    let mut world = World::of_three(9);
-    for member in [ONE, TWO, THREE] {
-        world.restart_as(member, "0.2.0");
-        world.run_for(Duration::from_secs(3));
-    }
-    world.join_node();
-    world.create("web", 2);
-    let all_run = |world: &World| world.agents.values().map(Agent::running).sum::<usize>();
-    world.until("two replicas", |world| all_run(world) == 2);
-    world.join_node();
-    world.admin(Request::ScaleServices(vec![("web".into(), 3)]));
-    world.until("a third one, elsewhere", |world| all_run(world) == 3);
-
-    // The leader fails before it can act on this; who has it is started anew, upgraded.
-    let leader = world.leader().expect("a leader");
-    let others: Vec<MemberId> = world.running().map(|(id, _)| id).filter(|id| *id != leader).collect();
-    let kept = |world: &World| {
-        let last = |id| world.hosts[id].disk.recovered().entries.last().map(|entry| entry.index);
-        others.iter().filter_map(last).max()
-    };
-    world.run_for(Duration::from_secs(5));
-    let before = kept(&world);
-    world.ask(leader, admin(), Some(1), Request::ScaleServices(vec![("web".into(), 2)]));
-    world.until("another one has it", |world| kept(world) > before);
-    world.crash(leader);
-    for id in others {
-        world.crash(id);
-        let recovered = world.hosts[&id].disk.recovered();
-        world.boot(Config { version: "0.3.0".into(), ..world.hosts[&id].config.clone() }, recovered);
-    }
-    world.until("one replica less", |world| all_run(world) == 2);
-    let upgraded = world.leader().expect("a leader");
-    let service = world.store(upgraded).service_by_name("web").expect("it is there");
-    assert_eq!(service.vacant, [0; 0], "no entry that the older manager halts at");
 }
 
 #[test]

@@ -103,15 +103,7 @@ fn nobody_else_re_enrols_and_whoever_was_not_verified_asks_again() {
 }
 
 #[test]
-fn while_an_older_manager_is_there_it_waits() {
-    let mut world = World::with_older_manager(25);
-    let node = world.join_node();
-    let refused = reenrol(&mut world, node, "print").expect_err("not yet");
-    assert!(refused.message.contains("until all managers are upgraded"), "{refused}");
-}
-
-#[test]
-fn between_later_versions_it_does_not_wait() {
+fn a_node_re_enrols_while_the_managers_versions_differ() {
     let mut world = World::of_three(26);
     let node = world.join_node();
     world.restart_as(crate::world::TWO, "2");

@@ -311,16 +311,6 @@ fn only_the_node_that_was_asked_says_what_a_tag_means() {
     assert_eq!(pins(&world), [ImagePin::Digest(format!("reg.example/app@{}", of_ones()))]);
 }
 
-#[test]
-fn bound_of_pulls_waits_until_all_managers_know_it() {
-    let mut world = World::with_older_manager(45);
-    let settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
-    let bound = |pulls| Request::SetSettings(ClusterSettings { pulls, ..settings.clone() });
-    world.insist(admin(), bound(settings.pulls)).expect("nothing new");
-    let refusal = world.insist(admin(), bound(PullBound(40))).expect_err("refused");
-    assert!(refusal.to_string().contains("a bound of pulls must wait"), "{refusal}");
-}
-
 fn set_default(world: &mut World, host: &str) {
     let mut settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
     settings.default_registry = model::registry::DefaultRegistry::Host(host.into());

@@ -129,17 +129,6 @@ fn what_an_earlier_version_left_in_clear_is_sealed_as_soon_as_there_is_a_key() {
 }
 
 #[test]
-fn nothing_is_sealed_that_an_older_manager_could_not_read() {
-    let mut world = World::with_older_manager(33);
-    let before = world.store(ONE).sealings().filter(Option::is_none).count();
-    world.run_for(Duration::from_secs(2));
-    assert_eq!(world.store(ONE).sealings().filter(Option::is_none).count(), before);
-    let spec = RegistrySpec { host: HOST.into(), login: Some(login(PASSWORD)), ..RegistrySpec::default() };
-    let refused = world.insist(admin(), Request::put(Object::Registry(Box::new(spec)))).expect_err("refused");
-    assert!(refused.message.contains("until all managers are upgraded"), "{refused}");
-}
-
-#[test]
 fn the_same_login_again_changes_nothing_and_another_password_is_another_sealed_value() {
     let mut world = World::new(34);
     declare(&mut world, PASSWORD);

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use manager_core::Config;
 use model::{
     cluster::{Object, ObjectKind},
     command::Answer,
     freeze::{FreezeSpec, Window},
-    id::{MemberId, NodeId, TaskId},
+    id::{NodeId, TaskId},
     item::{FileMount, ItemKind, ItemSpec},
     node::NodeClass,
     request::{ApiError, ErrorCode, KeysView, NodeChange, Request, Response},
@@ -353,28 +352,6 @@ fn a_rotation_waits_for_a_manager_that_is_away_and_says_so() {
     assert!(view.waits.contains("has not reached manager"), "{view:?}");
     world.restart(away);
     world.until("key 2 everywhere", |world| settled(world, 2));
-}
-
-#[test]
-fn while_an_older_manager_is_there_no_secret_enters_the_log() {
-    let mut world = World::of_three(111);
-    let older = Config { version: "0.0.1".into(), ..world.hosts[&TWO].config.clone() };
-    let leader = world.leader().expect("a leader");
-    if leader == TWO {
-        world.admin(Request::TransferLeader { to: Some(MemberId(1)) });
-        world.until("another leads", |world| world.leader().is_some_and(|id| id != TWO));
-    }
-    world.crash(TWO);
-    let recovered = world.hosts[&TWO].disk.recovered();
-    world.boot(older, recovered);
-    world.until("it is known", |world| {
-        world
-            .leader()
-            .is_some_and(|id| world.store(id).member(TWO).is_some_and(|member| member.version == "0.0.1"))
-    });
-    let spec = item(ItemKind::Secret, "db", false);
-    let refused = world.insist(admin(), Request::CreateItem { spec, value: Clear::new("x") });
-    assert!(refused.expect_err("not yet").message.contains("until all managers are upgraded"));
 }
 
 #[test]

@@ -19,7 +19,7 @@ use model::{
 
 use crate::{
     volume_plans,
-    world::{ONE, TWO, World, admin},
+    world::{ONE, World, admin},
 };
 
 /// A service `db` that runs with a volume `data`, and another node.
@@ -369,28 +369,6 @@ fn volume_is_not_moved_to_a_node_where_its_cron_could_not_run() {
     ));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("every run would fail");
     assert!(refused.message.starts_with("cron dump could not run on node"), "{refused:?}");
-}
-
-#[test]
-fn volumes_of_a_node_are_recorded_when_no_manager_is_older_any_more() {
-    let mut world = World::with_older_manager(319);
-    let node = world.join_node();
-    world.until("it is known", |world| world.store(ONE).node(node).is_some());
-    let facts = |world: &World| world.store(ONE).node(node).expect("joined").facts.clone();
-    let newer = Facts {
-        volumes: ["wiki".into()].into(),
-        standby: true,
-        kernel: "7".into(),
-        signatures: true,
-        engine_ok: true,
-        ..facts(&world)
-    };
-    world.say(node, AgentMessage::Facts(newer.clone()));
-    world.until("what all can read is recorded", |world| facts(world).kernel == "7");
-    assert!(facts(&world).volumes.is_empty() && !facts(&world).lacks_volume("wiki"));
-    // Versions may still differ.
-    world.restart_as(TWO, "0.3.1");
-    world.until("all is recorded", |world| facts(world) == newer);
 }
 
 #[test]

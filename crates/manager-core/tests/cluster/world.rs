@@ -28,7 +28,7 @@ pub const CSR: &str = "-----BEGIN CERTIFICATE REQUEST-----";
 pub const ONE: MemberId = MemberId(1);
 pub const TWO: MemberId = MemberId(2);
 pub const THREE: MemberId = MemberId(3);
-const OLDER: &str = "0.0.1";
+const OLDER: &str = "0.3.0";
 const RECONNECT: Duration = Duration::from_millis(50);
 const BEAT: Duration = Duration::from_millis(200);
 
@@ -221,9 +221,8 @@ impl World {
     /// Ends a manager, and starts another version of it.
     pub fn restart_as(&mut self, member: MemberId, version: &str) {
         self.crash(member);
-        let config = Config { version: version.into(), ..self.config(member) };
-        let recovered = self.hosts[&member].disk.recovered();
-        self.boot(config, recovered);
+        self.hosts.get_mut(&member).expect("a host").config.version = version.into();
+        self.restart(member);
     }
 
     pub fn config(&self, member: MemberId) -> Config {

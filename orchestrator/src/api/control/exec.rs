@@ -24,7 +24,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answers, ApiRequest, Call, CancelOnDrop, Control, ending, status_of, to_reply};
 use crate::streams::{EXEC_FRAMES, ExecSide, Execs, OPENS_WITHIN};
@@ -85,11 +85,11 @@ impl Control {
                     let address = leader.address.clone();
                     let asking = self.hand_on(&call, &address, &sink, onward);
                     match leader.answer(&call, asking).await {
-                        Ok(Ok(answers)) => {
+                        Ok(answers) => {
                             tokio::spawn(pour(pieces, sink));
                             return Ok(call.holding(answers));
                         }
-                        Ok(Err(error)) | Err(error) => error,
+                        Err(error) => error,
                     }
                 }
                 None => error,
@@ -107,18 +107,12 @@ impl Control {
         leader: &str,
         sink: &mpsc::Sender<ExecPiece>,
         pieces: mpsc::Receiver<ExecPiece>,
-    ) -> Result<Response<Result<Streaming<ExecReply>, ApiError>>, Status> {
+    ) -> Result<Response<Streaming<ExecReply>>, Status> {
         let (metadata, extensions, raw): (_, _, CallRequest) = self.onward(call).await?.into_parts();
         let first = ExecPiece { item: Some(Piece::Call(raw)) };
         sink.try_send(first).map_err(|_| Status::internal("a new queue is full"))?;
         let onward = Request::from_parts(metadata, extensions, ReceiverStream::new(pieces));
-        match self.forwarder.alone(leader).exec(onward).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                let message = "the leader is too old to run commands in tasks: upgrade all managers";
-                Ok(Response::new(Err(ApiError::new(ErrorCode::Conflict, message))))
-            }
-            answer => answer.map(|answer| answer.map(Ok)),
-        }
+        self.forwarder.alone(leader).exec(onward).await
     }
 
     /// Puts the client's stream and the agent's together.

@@ -1,0 +1,119 @@
+//! Managers and agents of different versions in one cluster.
+
+use std::time::Duration;
+
+use model::{
+    cluster::{Object, ObjectKind},
+    freeze::{FreezeSpec, Window},
+    id::MemberId,
+    identity::{Identity, JoinRole},
+    request::{ApiError, ErrorCode, Request, Response},
+    time::ClusterTime,
+};
+
+use crate::{
+    agent::Agent,
+    world::{CSR, ONE, THREE, TWO, World, admin, spec},
+};
+
+#[test]
+fn changes_pause_until_all_managers_run_one_version() {
+    let mut world = World::with_older_manager(41);
+    let windows = vec![Window { from: ClusterTime(1), until: ClusterTime(2) }];
+    let freeze = FreezeSpec { name: "beam".into(), windows, ..FreezeSpec::default() };
+    let create = Request::CreateService(spec("web", 1).into());
+    let changes = [
+        create.clone(),
+        Request::ScaleServices(vec![("web".into(), 2)]),
+        Request::put(Object::Freeze(freeze)),
+        Request::delete(ObjectKind::Policy, "images"),
+        Request::RotateKey,
+    ];
+    for request in changes {
+        let refusal = ask_once(&mut world, request).expect_err("paused");
+        assert_eq!(refusal.code, ErrorCode::Unavailable);
+        assert!(refusal.message.contains("orchctl upgrade"), "{refusal}");
+    }
+    world.admin(Request::Preview(Box::new(create.clone())));
+
+    world.restart_as(TWO, "1");
+    world.admin(create);
+}
+
+#[test]
+fn the_cluster_keeps_running_while_the_managers_versions_differ() {
+    let mut world = World::of_three(42);
+    let first = world.join_node();
+    world.create("web", 2);
+    world.until("two replicas", |world| running(world) == 2);
+    restart_and_report(&mut world, TWO, "0.3.0");
+
+    let second = world.join_node();
+    let renewal = Request::RenewCertificate { csr: CSR.into(), key: None };
+    world.insist(Identity::Node(second), renewal).expect("certificates are renewed");
+    world.admin(Request::ListServices);
+    world.admin(Request::TransferLeader { to: None });
+    world.away.insert(first);
+    world.hang_up(first);
+    world.until("the replicas are replaced", |world| world.agents[&second].running() == 2);
+    world.admin(Request::RemoveNode { node: first.to_string(), force: true });
+}
+
+#[test]
+fn daemons_of_0_2_cannot_join() {
+    let mut world = World::new(43);
+    for (role, address) in [(JoinRole::Agent, ""), (JoinRole::Manager, "manager-2:7443")] {
+        let (identity, Request::Join(mut join)) = world.join_request(role, "old", address) else {
+            panic!("a join request")
+        };
+        join.facts.agent = "0.2.0".into();
+        let refusal = world.insist(identity, Request::Join(join)).expect_err("unsupported");
+        assert!(refusal.message.contains("0.2.0 is not supported; install version"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_manager_stops_under_a_leader_of_0_2() {
+    let mut world = World::of_three(44);
+    restart_and_report(&mut world, TWO, "0.2.0");
+    assert_eq!(world.running().count(), 3, "a follower of 0.2 stops nobody");
+    let leader = world.leader().expect("a leader");
+    world.ask(leader, admin(), Some(1), Request::TransferLeader { to: Some(TWO) });
+    world.until("it leads", |world| world.leader() == Some(TWO));
+    world.ask(TWO, admin(), Some(2), Request::RevokeToken(model::id::TokenId(1)));
+    world.until("the others stop", |world| [ONE, THREE].iter().any(|id| world.hosts[id].halted.is_some()));
+    let reason = [ONE, THREE].iter().find_map(|id| world.hosts[id].halted.clone()).expect("halted");
+    assert!(reason.contains("Upgrade all managers to 0.3 first"), "{reason}");
+}
+
+#[test]
+fn a_manager_whose_record_says_0_2_starts_as_a_later_version() {
+    let mut world = World::new(45);
+    let node = world.join_node();
+    world.create("web", 1);
+    world.until("a replica", |world| running(world) == 1);
+    restart_and_report(&mut world, ONE, "0.2.0");
+    restart_and_report(&mut world, ONE, "1");
+    world.join_member();
+    world.admin(Request::ScaleServices(vec![("web".into(), 2)]));
+    world.until("two replicas", |world| world.agents[&node].running() == 2);
+}
+
+fn running(world: &World) -> usize {
+    world.agents.values().map(Agent::running).sum()
+}
+
+fn restart_and_report(world: &mut World, member: MemberId, version: &str) {
+    world.restart_as(member, version);
+    world.until("its version is recorded", |world| {
+        let recorded = world.leader().and_then(|leader| world.store(leader).member(member));
+        recorded.is_some_and(|recorded| recorded.version == version)
+    });
+}
+
+fn ask_once(world: &mut World, request: Request) -> Result<Response, ApiError> {
+    let leader = world.leader().expect("a leader");
+    let handle = world.ask(leader, admin(), None, request);
+    world.until("an answer", |world| world.answer(handle).is_some());
+    world.answer(handle).cloned().expect("answered").map(|reply| reply.response)
+}
