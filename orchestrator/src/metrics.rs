@@ -287,7 +287,7 @@ fn nodes(registry: &mut Registry, views: &[NodeView]) {
     let memory = gauge(registry, "node_memory", "Memory of a node", Some(Unit::Bytes));
     let reserved =
         gauge(registry, "node_memory_reserved", "Memory that tasks have reserved", Some(Unit::Bytes));
-    for NodeView { node, tasks: own, reserved: (_, kept) } in views {
+    for NodeView { node, tasks: own, reserved: (_, kept), .. } in views {
         let labels = OfNode { node: node.facts.hostname.clone() };
         up.get_or_create(&labels).set((node.state == NodeState::Ready).into());
         active.get_or_create(&labels).set((node.spec.availability == Availability::Active).into());

@@ -307,6 +307,7 @@ fn place(view: &NodeView, frozen: &BTreeMap<NodeId, (ClusterTime, String)>, righ
         name: node.facts.hostname.clone(),
         state: node.state,
         availability: node.spec.availability,
+        outdated: view.outdated,
         class: node.spec.class,
         since: node.since,
         frozen: frozen.get(&node.id).cloned(),

@@ -102,7 +102,10 @@ pub fn node(view: &NodeView, services: &BTreeMap<ServiceId, String>, now: Cluste
             format!("{} (API {})", none_or(facts.engine.clone()), none_or(facts.engine_api.clone())),
         ),
         field("engine labels", none_or(rows::pairs(&facts.labels))),
-        field("agent", none_or(facts.agent.clone())),
+        field(
+            "agent",
+            none_or(facts.agent.clone()) + if view.outdated { " (outdated: orchctl upgrade)" } else { "" },
+        ),
         field(
             "cpu",
             format!("{} of {} reserved", rows::cores(view.reserved.0), rows::cores(facts.cpu_millis)),

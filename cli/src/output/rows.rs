@@ -76,7 +76,7 @@ pub fn nodes(views: &[NodeView], now: ClusterTime) -> Table {
             facts.hostname.clone(),
             node.state.to_string(),
             age::since(node.since, now),
-            node.spec.availability.to_string(),
+            format!("{}{}", node.spec.availability, if view.outdated { ",outdated" } else { "" }),
             node.spec.class.to_string(),
             tasks.to_string(),
             format!("{}/{}", cores(view.reserved.0), cores(facts.cpu_millis)),

@@ -148,10 +148,13 @@ fn nodes_show_what_is_reserved_and_whether_their_engine_answers() {
         number: 1,
     };
     check(
-        &rows::nodes(&[NodeView { node, tasks: Vec::new(), reserved: (1_500, 512 << 20) }], NOW),
+        &rows::nodes(
+            &[NodeView { node, tasks: Vec::new(), reserved: (1_500, 512 << 20), outdated: true }],
+            NOW,
+        ),
         "
-ID             NAME  STATE  SINCE  AVAILABILITY  CLASS   TASKS  CPU    MEMORY         ENGINE
-0000000000001  h1    ready  0s     drain         server  0      1.5/4  512MiB/8.0GiB  20.10.24 (unreachable)
+ID             NAME  STATE  SINCE  AVAILABILITY    CLASS   TASKS  CPU    MEMORY         ENGINE
+0000000000001  h1    ready  0s     drain,outdated  server  0      1.5/4  512MiB/8.0GiB  20.10.24 (unreachable)
 ",
     );
 }

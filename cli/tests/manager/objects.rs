@@ -112,7 +112,7 @@ pub fn node() -> NodeView {
         engine_back: None,
         key: None,
     };
-    NodeView { node, tasks: Vec::new(), reserved: (0, 0) }
+    NodeView { node, tasks: Vec::new(), reserved: (0, 0), outdated: false }
 }
 
 /// A manager that the leader does not hear.

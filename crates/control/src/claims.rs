@@ -161,10 +161,10 @@ pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot,
     has_place
 }
 
-/// After the stop of a replica on a paused node, later releases leave room to its successor.
+/// After the stop of a replica on a paused or outdated node, later releases leave room to its successor.
 pub(crate) fn note_stop(pass: &mut Pass<'_>, service: &Service, old: &Task) {
     let node = old.node.and_then(|node| pass.store.node(node));
-    if node.is_none_or(|node| node.spec.availability != Availability::Pause) {
+    if node.is_none_or(|node| !room::takes_no_successor(pass.store, node)) {
         // The view for healthy replicas has counted a drained one already; the other has not.
         pass.after_moves.remove(&true);
         return;
@@ -286,7 +286,7 @@ fn find(pass: &mut Pass<'_>, all: BTreeMap<(ServiceId, Slot), Due>) -> Claims {
 /// that wait, and the plan.
 fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     let store = pass.store;
-    let mut all = stopped_on_paused_nodes(pass);
+    let mut all = stopped_on_closed_nodes(pass);
     for node in working_nodes(store, Availability::Drain) {
         // One that has ended gets its successor in this plan, maybe in a later turn.
         let is_due = |task: &&Task| task.may_have_container() || !pass.has_acted(task.service, task.slot);
@@ -329,13 +329,19 @@ fn failing_over(store: &Store, service: &Service, target: Target) -> Option<((Se
 }
 
 /// The nodes with this availability on which a replica that is told to stop does so.
-pub(crate) fn working_nodes(store: &Store, availability: Availability) -> impl Iterator<Item = &Node> {
+fn working_nodes(store: &Store, availability: Availability) -> impl Iterator<Item = &Node> {
     let works = |node: &&Node| node.state == NodeState::Ready && node.facts.engine_ok;
     store.nodes().filter(move |node| node.spec.availability == availability).filter(works)
 }
 
-/// The slots whose only replica was told to stop on a paused node, which takes no successor.
-fn stopped_on_paused_nodes(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
+/// The working nodes that [take no successor](room::takes_no_successor) of their replicas.
+pub(crate) fn closed_nodes(store: &Store) -> impl Iterator<Item = &Node> {
+    let outdated = working_nodes(store, Availability::Active).filter(|node| store.has_outdated_agent(node));
+    working_nodes(store, Availability::Pause).chain(outdated)
+}
+
+/// The slots whose only replica was told to stop on a node that takes no successor.
+fn stopped_on_closed_nodes(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     let store = pass.store;
     let is_due = |task: &&Task| {
         let has_acted = pass.has_acted(task.service, task.slot);
@@ -349,7 +355,7 @@ fn stopped_on_paused_nodes(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> 
         is_stopped && slot.all(|other| other.id == task.id || !other.is_active())
     };
     let mut all = BTreeMap::new();
-    for node in working_nodes(store, Availability::Pause) {
+    for node in closed_nodes(store) {
         for task in store.tasks_on_node(node.id).filter(is_due) {
             all.extend(leaving(pass, node, task).map(|due| ((task.service, task.slot), due)));
         }

@@ -161,9 +161,10 @@ impl Control {
             Change::Cron(id) => {
                 self.crons.insert(*id);
             }
-            // Freezes are the cluster's, and some decisions wait for the last old manager.
-            Change::Cluster | Change::Member(_) => self.cluster = true,
-            Change::Network(_) | Change::Items => {}
+            // Freezes are the cluster's.
+            Change::Cluster => self.cluster = true,
+            // Each decision compares the managers' version anyway.
+            Change::Member(_) | Change::Network(_) | Change::Items => {}
         }
     }
 
@@ -181,7 +182,7 @@ impl Control {
     pub fn decide(&mut self, store: &Store, now: ClusterTime, ids: &mut dyn IdSource) -> Plan {
         // The last entry may be from within a freeze whose end this pass is for.
         let store = &store.seen_at(now);
-        if self.all || self.nodes.is_sparse() {
+        if self.all || self.nodes.is_sparse() || self.nodes.managers_version != store.managers_version() {
             self.rebuild(store);
         }
         self.settle(store);

@@ -23,7 +23,7 @@ use crate::{
     certificates, counted, enforce,
     explain_jobs::{cron, job_summary, waiting_cron},
     explain_restarts::{ends_often, failed_successor, failing_since, last_end},
-    explain_traffic::{served_without, traffic, unfit_certificates, without_ingress},
+    explain_traffic::{traffic, unfit_certificates, without_ingress},
     failover, home, lease, loads, needs, order,
     reconcile::{
         global, job,
@@ -33,7 +33,7 @@ use crate::{
     scheduler::view::without_standby,
     slots,
     update::{hook, message_parts},
-    volume_backup,
+    upgrade, volume_backup,
     words::{node_name, slot_name, times, with_cause},
 };
 
@@ -170,10 +170,6 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     });
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));
-    list.extend(
-        served_without(store, service)
-            .map(|why| Waiting::new(format!("{kind} {name}"), why, service.updated)),
-    );
     list.extend(without_ingress(store, service).filter(|_| serves));
     list.extend(certificates::waiting(store, service));
     list.extend(unfit_certificates(store, service));
@@ -240,7 +236,8 @@ fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = Strin
     let paused = behind.filter(|node| node.spec.availability == Availability::Pause);
     let paused: BTreeSet<_> =
         paused.map(|node| format!("node {}, which is paused", node.facts.hostname)).collect();
-    let awaited = frozen.into_iter().chain(paused).chain(needed);
+    let upgrade = service.is_rolled_out().then(|| awaited_upgrade(store, service)).flatten();
+    let awaited = frozen.into_iter().chain(paused).chain(upgrade).chain(needed);
     off.into_iter().chain(awaited.map(|what| format!("the last release waits for {what}")))
 }
 
@@ -679,11 +676,19 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
     if let Some(node) = hook::lingering(store, service).and_then(|task| task.node) {
         return format!("; waits for an earlier pre-deploy hook to stop on node {}", node_name(store, node));
     }
+    let is_passed_over = |task: &Task| {
+        let node = if let Slot::Node(id) = task.slot { store.node(id) } else { None };
+        is_on_lost_node(store, task)
+            || node.is_some_and(|node| task.node.is_none() && store.has_outdated_agent(node))
+    };
     let unfit = store
         .tasks_of_service(service.id)
-        .find(|task| task.is_active() && !is_healthy(store, task) && !is_on_lost_node(store, task));
+        .find(|task| task.is_active() && !is_healthy(store, task) && !is_passed_over(task));
     unfit.map_or_else(
-        || held_by_pause(store, service).unwrap_or_default(),
+        || {
+            let upgrade = awaited_upgrade(store, service).map(|what| format!("; waits for {what}"));
+            upgrade.or_else(|| held_by_pause(store, service)).unwrap_or_default()
+        },
         |task| {
             let slot = slot_name(store, task.slot);
             format!(
@@ -693,6 +698,15 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
             )
         },
     )
+}
+
+/// The upgrade of an agent that a replica of an earlier release waits for.
+fn awaited_upgrade(store: &Store, service: &Service) -> Option<String> {
+    let is_behind = |task: &&Task| task.is_active() && !store.is_current(task);
+    let mut behind = store.replicas_of_service(service.id).filter(is_behind).peekable();
+    behind.peek().filter(|_| store.nodes().any(|node| store.has_outdated_agent(node)))?;
+    let node = behind.find_map(|task| upgrade::awaited_node(store, service, task.slot))?;
+    Some(format!("node {}, whose agent is outdated: `orchctl upgrade`", node.facts.hostname))
 }
 
 /// The paused node that has all replicas which are still to be replaced, or the first of several.
@@ -765,6 +779,9 @@ fn explain_node(store: &Store, node: &Node) -> Vec<String> {
     let age = store.time().since(node.since).as_secs();
     let (cpu, memory) = store.reserved_on(node.id);
     let availability = match node.spec.availability {
+        Availability::Active if store.has_outdated_agent(node) => {
+            "is outdated: keeps its tasks, takes no new one until its agent is upgraded (orchctl upgrade)"
+        }
         Availability::Active if node.state == NodeState::Down => "takes tasks when it is back",
         Availability::Active => "takes tasks",
         Availability::Pause => "is paused: keeps its tasks, takes no new one",

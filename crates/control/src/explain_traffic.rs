@@ -3,7 +3,6 @@
 use std::{cmp::min_by_key, collections::BTreeMap};
 
 use model::{
-    compat,
     node::{FULL_DISK, Node, NodeState, unfit_certificate},
     request::Waiting,
     route::{IngressPort, PortTls},
@@ -12,7 +11,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{reconcile::slot::node_of, routes, words::slot_name};
+use crate::{routes, words::slot_name};
 
 /// How a service is reached, and what stands in the way.
 pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
@@ -79,7 +78,6 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
     if is_inside && !service.spec.template.container.ports.is_empty() {
         lines.push("traffic: its networks are internal, so that its own node opens no port for it".into());
     }
-    lines.extend(served_without(store, service).map(|why| format!("traffic: {why}")));
     let ready = |node: &&Node| node.state == NodeState::Ready;
     for node in store.nodes().filter(ready) {
         let problems = node.facts.problems.iter().map(String::as_str);
@@ -141,19 +139,4 @@ pub(crate) fn without_ingress(store: &Store, service: &Service) -> Option<Waitin
     let why = "no node of class server is up, so that nobody answers on its published ports".to_owned();
     let since = servers().map(|node| node.since).max().unwrap_or(service.updated);
     Some(Waiting::new(format!("service {}", service.spec.name), why, since))
-}
-
-/// What of a service's ports and networks does not hold on nodes with agents of 0.2.
-pub(crate) fn served_without(store: &Store, service: &Service) -> Option<String> {
-    let is_old = |node: &&Node| node.state == NodeState::Ready && node.facts.has_old_agent();
-    let at_ingress = compat::unknown_to_old_ingress(&service.spec)
-        .and_then(|what| Some((store.nodes().filter(is_old).find(|node| routes::is_ingress(node))?, what)));
-    let at_replica = || {
-        routes::networks_of(store, service).find(|network| network.spec.internal)?;
-        let tasks = store.tasks_of_service(service.id).filter(|task| task.is_active());
-        Some((tasks.filter_map(|task| node_of(store, task)).find(is_old)?, "an internal network"))
-    };
-    let (node, what) = at_ingress.or_else(at_replica)?;
-    let host = &node.facts.hostname;
-    Some(format!("the agent of node {host} is too old for {what}, and goes without: orchctl upgrade"))
 }

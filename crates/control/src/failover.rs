@@ -211,7 +211,7 @@ pub fn cannot_replace(store: &Store, service: &Service) -> Option<String> {
     let peer = peer(store, service).ok()?;
     // That node alone, since each status asks; and without the two, which stop first, and what
     // stands by, which ends for it.
-    let mut nodes = Nodes::default();
+    let mut nodes = Nodes::new(store);
     nodes.upsert(store.node(peer.node)?);
     let stays = |task: &&Task| !task.stands_by() && ![service.id, peer.service.id].contains(&task.service);
     for task in store.tasks_on_node(peer.node).filter(stays) {

@@ -10,7 +10,7 @@
 //!
 //! Read in this order: [`plan`], `control`, `pass`, `slots`, `reconcile/`, `update/` with `fetches`,
 //! `scheduler/`, `claims`, `standby`, `cron` with [`schedule`], then the small ones: `restart`,
-//! `enforce`, `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, [`certificates`],
+//! `enforce`, `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, `upgrade`, [`certificates`],
 //! [`failover`], `explain` with `words`, `counted`, [`liveness`].
 
 mod balance;
@@ -48,6 +48,7 @@ mod stack;
 mod standby;
 mod unready;
 mod update;
+mod upgrade;
 mod volume_backup;
 mod words;
 mod writers;

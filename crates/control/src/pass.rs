@@ -28,9 +28,9 @@ use crate::{
     reports::FirstReports,
     restart::{self, was_rejected_for},
     room::StuckByNode,
-    scheduler::{Batch, Want, nodes::Nodes},
+    scheduler::{Batch, Want, nodes::Nodes, place_restart},
     slots::SLACK,
-    stack, standby, words, writers,
+    stack, standby, upgrade, words, writers,
 };
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.
@@ -251,7 +251,12 @@ impl Pass<'_> {
             Err(self.backoff_reason(&inherited, fill.previous))
         } else {
             let place = self.place(None, &fill, &inherited.avoid);
-            if place.is_err() {
+            if let Err(reason) = &place {
+                if !reason.filters.is_empty()
+                    && self.restart_last(fill.service, fill.slot, fill.version, None)
+                {
+                    return;
+                }
                 self.wait(fill.service.id, fill.slot);
             }
             place
@@ -291,6 +296,11 @@ impl Pass<'_> {
                 self.decisions.push(Decision::AssignTask { id, expected, node, devices });
             }
             Err(reason) => {
+                if !reason.filters.is_empty()
+                    && self.restart_last(service, task.slot, task.template, Some(task))
+                {
+                    return;
+                }
                 self.wait(service.id, task.slot);
                 if self.says_more(task.pending.as_deref(), &reason) {
                     self.act(service.id, task.slot);
@@ -300,6 +310,35 @@ impl Pass<'_> {
                 }
             }
         }
+    }
+
+    /// Restarts a slot's last spec on its outdated node, after no node was found for `refused`.
+    /// `pending`: the task that the restart replaces. Returns whether a task was created.
+    fn restart_last(
+        &mut self,
+        service: &Service,
+        slot: Slot,
+        refused: TemplateVersion,
+        pending: Option<&Task>,
+    ) -> bool {
+        let differs = |last: &&Task| {
+            service.template_of(last.template).is_some_and(|own| Some(own) != service.template_of(refused))
+        };
+        let Some(last) = upgrade::restartable(self.store, service, slot).filter(differs) else {
+            return false;
+        };
+        let fill = Fill { service, slot, version: last.template, previous: Some(last), alongside: None };
+        let inherited = self.inherited(&fill);
+        if inherited.not_before > self.now {
+            self.wake(inherited.not_before, Key::Slot(service.id, slot));
+            return false;
+        }
+        let Ok(place) = self.place(None, &fill, &inherited.avoid) else { return false };
+        if let Some(pending) = pending {
+            self.stop(pending, "the previous replica is restarted until an agent is upgraded");
+        }
+        self.push_create(fill, inherited, Ok(place));
+        true
     }
 
     /// Whether more tasks wait than can have their reasons kept exact.
@@ -509,6 +548,15 @@ impl Pass<'_> {
         };
         let id = || known.unwrap_or_else(|| TaskId(ids.next()));
         let mut place = self.batch.place_but_on(self.nodes, want, &barred, id);
+        if place.is_err()
+            && let Some(last) = upgrade::restartable(self.store, fill.service, fill.slot)
+            && fill.service.template_of(last.template) == fill.service.template_of(fill.version)
+            && let Some(node) =
+                last.node.filter(|node| only.is_none_or(|only| only == *node) && !barred.contains(node))
+        {
+            let id = || known.unwrap_or_else(|| TaskId(ids.next()));
+            place = place_restart(self.nodes, want, node, id).map_or(place, Ok);
+        }
         if let Err(reason) = &mut place {
             if !barred.is_empty() {
                 self.soft.waiting_for_home.insert(fill.service.id);

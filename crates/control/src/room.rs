@@ -82,15 +82,15 @@ pub(crate) fn stuck_on_all<'s>(
     // between them, or each would leave a place to the other.
     let is_new = |task: &Task| new.first().is_some_and(|first| first.node == task.node);
     let drained = store.nodes().filter(|other| other.spec.availability == Availability::Drain);
-    // A release has stopped it, and its paused node takes no successor.
+    // A release has stopped it, and its node takes no successor.
     let is_stopped = |task: &&Task| {
         let until = store.service(task.service).and_then(|service| claims::lasts_until(service, task));
         !store.tasks_of_slot(task.service, task.slot).any(Task::is_active)
             && until.is_none_or(|until| now < until)
     };
     let tasks_of = |node: &Node| store.tasks_on_node(node.id);
-    let paused = claims::working_nodes(store, Availability::Pause).flat_map(tasks_of).filter(is_stopped);
-    let leaving = drained.flat_map(tasks_of).chain(paused).filter(|task| needs_room(store, task));
+    let closed = claims::closed_nodes(store).flat_map(tasks_of).filter(is_stopped);
+    let leaving = drained.flat_map(tasks_of).chain(closed).filter(|task| needs_room(store, task));
     let mut tasks: Vec<_> = leaving.chain(new.iter().copied()).filter(counts).collect();
     // A job leaves the room to a replica, which must not leave it to the job.
     let is_job = |task: &Task| store.service(task.service).is_some_and(|service| service.job.is_some());
@@ -161,6 +161,15 @@ fn without_path(store: &Store, service: &Service, template: &TaskTemplate) -> Ve
         .filter(|(_, task)| was_rejected_for(task, BIND_MISSING))
         .map(|(node, _)| node)
         .collect()
+}
+
+/// Whether a node keeps its replicas but takes no successor of them.
+pub(crate) fn takes_no_successor(store: &Store, node: &Node) -> bool {
+    match node.spec.availability {
+        Availability::Active => store.has_outdated_agent(node),
+        Availability::Pause => true,
+        Availability::Drain => false,
+    }
 }
 
 /// Whether a task of a drained or paused node is still to get a successor on another one.
@@ -276,7 +285,7 @@ pub(crate) fn fits_beside_what_stays(store: &Store, want: Want<'_>, id: NodeId) 
 
 /// The view of one node with its active tasks, but for some.
 fn view_without(store: &Store, node: &Node, goes: impl Fn(&Task) -> bool) -> Nodes {
-    let mut nodes = Nodes::default();
+    let mut nodes = Nodes::new(store);
     nodes.upsert(node);
     for task in store.tasks_on_node(node.id).filter(|task| task.is_active() && !goes(task)) {
         follow(&mut nodes, store, task.id, Some(task));

@@ -41,7 +41,6 @@ pub(crate) fn park(pass: &mut Pass<'_>, service: &Service, old: &Task, successor
     let keeps = !returns
         && service.spec.keeps_standby_of(&template.container)
         && is_healthy(pass.store, old)
-        && node_of(pass.store, old).is_some_and(|node| node.facts.standby)
         && has_connections(pass, service, service.spec.update.parallelism.into())
         && end(pass, service, old).is_ok();
     if keeps {

@@ -220,6 +220,16 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let facts = model::node::Facts { devices, ..node.facts };
             world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         }
+        ["managers", version] => {
+            let (id, address) = (model::id::MemberId(1), "127.0.0.1:1".into());
+            world.must(Command::UpdateMember { id, address, version: (*version).into(), key: None });
+        }
+        ["agent", name, version] => {
+            let id = node(world, name);
+            let node = world.store.node(id).expect(at).clone();
+            let facts = model::node::Facts { agent: (*version).into(), ..node.facts };
+            world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
+        }
         ["engine", name, state] => {
             let id = node(world, name);
             let node = world.store.node(id).expect(at).clone();
@@ -532,7 +542,7 @@ fn add_node(world: &mut World, name: &str, options: &[&str], at: &str) {
             ("memory", value) => facts.memory = value.parse().expect(at),
             ("arch", value) => facts.arch = value.into(),
             ("class", "workstation") => spec.class = NodeClass::Workstation,
-            ("agent", "old") => facts.standby = false,
+            ("agent", version) => facts.agent = version.into(),
             ("files", "kept") => facts.files = true,
             ("device", name) => {
                 facts.devices.insert(name.into());
@@ -568,7 +578,6 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "cpu" => resources.cpu_reserve_millis = value.parse().expect(at),
         "memory" => resources.memory_reserve = value.parse().expect(at),
         "limit" => resources.memory_limit = value.parse().expect(at),
-        "shm" => spec.template.container.runtime.shm_size = value.parse().expect(at),
         "redirect" => {
             let http = HttpPort { redirect_https: Some(443), ..HttpPort::default() };
             spec.ports.push(IngressPort {

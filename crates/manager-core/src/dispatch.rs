@@ -8,12 +8,11 @@ use std::{
 };
 
 use model::{
-    compat::unknown_to_old_agent,
-    container::{ContainerSpec, Healthcheck, Mount, MountSource},
+    container::{ContainerSpec, Healthcheck},
     hook::Hook,
     id::{NodeId, ServiceId, TaskId},
     service::{ImagePin, Rollout, RolloutState, Service, Slot},
-    session::{Assignment, AssignmentSet, LEASES_SINCE, ManagerMessage, set_hash},
+    session::{Assignment, AssignmentSet, ManagerMessage, set_hash},
     task::Task,
     time::ClusterTime,
 };
@@ -21,7 +20,7 @@ use model::{
 use planted::Bug;
 use store::Store;
 
-use crate::{Action, Manager, files, parts, pins::PinState, session::State, signatures};
+use crate::{Action, Manager, parts, pins::PinState, session::State};
 
 /// What may have changed since nodes were told last.
 #[derive(Default)]
@@ -179,41 +178,15 @@ impl Manager {
         let sent = matches!(&session.state, State::Open(open) if open.sent.hashes.contains_key(&task.id));
         let kept = !task.observed.state.is_terminal() || (known && task.desired.has_container());
         let fresh = !known && !sent && task.desired.has_container();
-        // What it has, or is to stop, it is told by any manager: that starts nothing.
-        if !kept || (fresh && self.is_beyond(task, node)) {
+        if !kept {
             return Told::Nothing;
         }
         let PinState::Known(pin) = self.pin_for(task, connection, fresh) else { return Told::Later };
         let Some(mut assignment) = self.assignment(task, node, pin) else { return Told::Nothing };
-        // An agent of 0.2 could not read these mounts, nor anything else of the set then.
-        let is_new = |it: &Mount| matches!(it.source, MountSource::Remote { .. } | MountSource::DockerApi);
-        if assignment.container.mounts.iter().any(is_new) && self.is_beyond(task, node) {
-            if task.desired.has_container() {
-                return Told::Nothing;
-            }
-            Arc::make_mut(&mut assignment.container).mounts.clear();
-        }
         if fresh {
             assignment.ids = self.other_ids((task.service, task.template), node);
         }
         Told::Assignment(Box::new(assignment))
-    }
-
-    /// Whether a task has secrets, configs, a word on its security, a signed image or a setting
-    /// that came after 0.2, and its agent's program knows nothing of such: it must not start
-    /// without them, or unverified.
-    fn is_beyond(&mut self, task: &Task, node: NodeId) -> bool {
-        let Some((_, session)) = self.sessions.of_node(node) else { return false };
-        let State::Open(open) = &session.state else { return false };
-        let protocol = open.protocol;
-        let service = self.store.service(task.service);
-        let template = service.and_then(|service| service.template_of(task.template));
-        template.is_some_and(|template| {
-            let container = &template.container;
-            (protocol < files::PROTOCOL && (container.has_files() || !container.security.is_default()))
-                || (protocol < signatures::PROTOCOL && !container.signatures.is_empty())
-                || (protocol < LEASES_SINCE && unknown_to_old_agent(container).is_some())
-        })
     }
 
     fn assignment(&mut self, task: &Task, node: NodeId, pin: Option<ImagePin>) -> Option<Assignment> {

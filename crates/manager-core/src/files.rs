@@ -16,8 +16,6 @@ use seal::SealError;
 
 use crate::{Action, Manager, parts};
 
-/// The version of the conversation that knows secrets and configs.
-pub(crate) const PROTOCOL: u32 = 4;
 /// Bytes of one file with its placeholders filled in.
 const MAX_FILLED: usize = 1 << 20;
 /// What a file takes beside its value.

@@ -282,6 +282,7 @@ impl Listing {
             node: node.clone(),
             tasks: self.store.tasks_on_node(node.id).cloned().collect(),
             reserved: self.store.reserved_on(node.id),
+            outdated: self.store.has_outdated_agent(node),
         }
     }
 }

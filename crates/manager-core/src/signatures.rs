@@ -21,9 +21,6 @@ use model::{
 
 use crate::Manager;
 
-/// The version of the conversation that verifies signatures.
-pub(crate) const PROTOCOL: u32 = 5;
-
 /// What a registry said of an image's signatures: its digest with them, or why it said nothing.
 pub(crate) type Finding = Result<(String, Vec<FoundSignature>), String>;
 

@@ -6,7 +6,7 @@ use model::{
     cluster::{Object, ObjectKind},
     command::Command,
     id::Generation,
-    node::{self, Node},
+    node::Node,
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind},
     volume::{MAX_VOLUMES, VolumeSpec},
@@ -49,8 +49,7 @@ impl Manager {
     /// leaves some of which there is neither data nor a snapshot.
     fn surplus_volumes(&self, spec: &ServiceSpec, more: usize) -> Vec<String> {
         let Some(cluster) = self.store.cluster().filter(|_| more > 0) else { return Vec::new() };
-        let may_hide_some =
-            |node: &Node| node.facts.has_old_agent() || node.facts.volumes.len() >= node::MAX_VOLUMES;
+        let may_hide_some = |node: &Node| !node.facts.lists_all_volumes();
         if self.store.nodes().any(may_hide_some) {
             return Vec::new();
         }

@@ -17,7 +17,6 @@ use crate::{
     id::{Generation, RequestId},
     identity::Identity,
     issuer::IssuerSpec,
-    node::Facts,
     policy::PolicySpec,
     registry::RegistrySpec,
     time::ClusterTime,
@@ -34,12 +33,6 @@ pub const TRAFFIC_FILES: [&str; 3] = ["mesh.table", "mesh.claims", "access"];
 /// manager. Those rules record neither former owners nor where a volume was last written.
 pub fn applies_as_0_2<'a>(mut members: impl Iterator<Item = &'a Member>) -> bool {
     members.any(|member| ["0.0.", "0.1.", "0.2."].iter().any(|old| member.version.starts_with(old)))
-}
-
-/// Whether these stored facts include the node's volumes. Those recorded from an agent of 0.2 do
-/// not, and are recognised by a flag that every later agent sets.
-pub(crate) fn lists_volumes(facts: &Facts) -> bool {
-    facts.standby
 }
 
 #[derive(Deserialize)]

@@ -54,7 +54,6 @@ pub mod backup;
 pub mod binding;
 pub mod cluster;
 pub mod command;
-pub mod compat;
 pub mod container;
 pub mod counted;
 pub mod cron;

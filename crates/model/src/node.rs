@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::{
     counted::Counts,
     id::{Generation, NodeId},
-    legacy,
     time::ClusterTime,
 };
 
@@ -107,7 +106,7 @@ pub struct Facts {
     /// What its agent cannot do at the moment, in words: a published port that is taken, a network that is not whole.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
-    /// Its agent can keep secrets and configs in memory for containers; older agents do not know how.
+    /// Its agent can keep secrets and configs in memory for containers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub files: bool,
     /// Named volumes that its engine has, at most [`MAX_VOLUMES`].
@@ -117,10 +116,10 @@ pub struct Facts {
     /// [`MAX_DEVICES`](crate::counted::MAX_DEVICES).
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub devices: BTreeSet<String>,
-    /// Its agent verifies signatures of images; older agents do not know how.
+    /// Set by every agent since 0.3; part of the stored format.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub signatures: bool,
-    /// Its agent keeps clients away from replicas that stand by; older agents do not know how.
+    /// Set by every agent since 0.3; part of the stored format.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub standby: bool,
 }
@@ -146,17 +145,15 @@ impl Facts {
         self.problems.iter().find(|problem| problem.starts_with(FULL_DISK))
     }
 
-    /// Whether its agent is of 0.2 or before, which knew no standby.
-    pub fn has_old_agent(&self) -> bool {
-        !self.standby
+    /// Whether [`volumes`](Self::volumes) was reported and not truncated.
+    pub fn lists_all_volumes(&self) -> bool {
+        // Facts that were stored from an agent of 0.2 have neither volumes nor this flag.
+        self.standby && self.volumes.len() < MAX_VOLUMES
     }
 
     /// Whether it is known to have no volume of this name.
     pub fn lacks_volume(&self, name: &str) -> bool {
-        legacy::lists_volumes(self)
-            && self.engine_ok
-            && self.volumes.len() < MAX_VOLUMES
-            && !self.volumes.contains(name)
+        self.lists_all_volumes() && self.engine_ok && !self.volumes.contains(name)
     }
 
     /// An agent that has not reached its engine since it started knows of no volumes. Those that

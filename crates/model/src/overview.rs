@@ -170,6 +170,9 @@ pub struct Place {
     pub state: NodeState,
     /// Whether it takes replicas.
     pub availability: Availability,
+    /// Its agent is of an earlier release than the managers, so it gets no new replicas.
+    #[serde(default)]
+    pub outdated: bool,
     /// What sort of machine it is.
     pub class: NodeClass,
     /// Since when its state is so.

@@ -160,6 +160,10 @@ bugs! {
     PingStaysDue,
     /// A slot is filled while its old container is still being stopped.
     StopNotAwaited,
+    /// New tasks are placed on nodes whose agents are outdated.
+    OutdatedNodeUsed,
+    /// A rollout stops a global service's task on a node whose agent is outdated.
+    OutdatedNodeEmptied,
 }
 
 impl fmt::Display for Bug {

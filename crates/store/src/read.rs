@@ -19,6 +19,7 @@ use model::{
     service::{Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
+    version::MinorVersion,
 };
 
 use crate::{Resync, Store};
@@ -367,6 +368,17 @@ impl Store {
     /// How many tasks, ended ones included, carry a template.
     pub fn template_uses(&self, service: ServiceId, template: TemplateVersion) -> u32 {
         self.index.template_uses.get(&(service, template)).copied().unwrap_or(0)
+    }
+
+    /// The release of the oldest manager; `None` before any manager has reported its version.
+    pub fn managers_version(&self) -> Option<MinorVersion> {
+        self.members().filter_map(|member| MinorVersion::parse(&member.version)).min()
+    }
+
+    /// Whether a node's agent is of an earlier release than all managers. It may not know every
+    /// field of a spec, so its node gets no new tasks.
+    pub fn has_outdated_agent(&self, node: &Node) -> bool {
+        self.managers_version().is_some_and(|managers| managers.is_newer_than(&node.facts.agent))
     }
 
     /// Whether a task runs what its service declares now: the newest template, or one of the same contents and the same

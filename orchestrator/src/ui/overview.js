@@ -90,14 +90,17 @@ function releases({ releases, services }) {
 
 function places({ services, nodes }) {
   const used = new Set(services.flatMap(({ replicas }) => replicas.map(({ node }) => node)));
-  const columns = nodes.filter((node) => used.has(node.name) || node.state === "down" || node.frozen || node.availability !== "active");
+  const columns = nodes.filter((node) => used.has(node.name) || node.state === "down" || node.frozen || node.outdated || node.availability !== "active");
   const homeless = used.has("") ? [{ name: "", state: "ready", availability: "active" }] : [];
   const all = [...columns, ...homeless];
   const frozen = nodes.filter((node) => node.frozen);
+  const outdated = nodes.filter((node) => node.outdated);
   return h("section", { "aria-labelledby": "places" },
     h("h2", { id: "places" }, "What runs where"),
     frozen.length > 0 && h("p.frozen-note", {}, h("span.swatch"), frozen.length > 3 ? count(frozen.length, "node") : frozen.map(({ name }) => name).join(", "),
       ` left alone until ${until(Math.max(...frozen.map(({ frozen }) => frozen[0])))}: ${frozen[0].frozen[1]}`),
+    outdated.length > 0 && h("p", {}, "No new replicas go to outdated nodes: ", outdated.length > 3 ? count(outdated.length, "node") : outdated.map(({ name }) => name).join(", "),
+      ". Run ", h("code", {}, "orchctl upgrade"), "."),
     services.length === 0 ? h("p.none", {}, "Nothing yet. ", h("code", {}, "orchctl service create --name web IMAGE"))
       : all.length > MOST_NODES || services.length > MOST_SERVICES ? list(services, nodes) : grid(services, all));
 }
@@ -122,15 +125,16 @@ function list(services, nodes) {
     h("span", {}, row.replicas.map((replica) => cell(row, replica, places.get(replica.node)))))));
 }
 
-const looks = ({ state, frozen, availability }) => [state === "down" && "down", frozen && "frozen", availability !== "active" && "closed"].filter(Boolean).join(" ");
+const looks = ({ state, frozen, availability, outdated }) => [state === "down" && "down", frozen && "frozen", (outdated || availability !== "active") && "closed"].filter(Boolean).join(" ");
 
-export function told({ name, state, frozen, availability, since }) {
+export function told({ name, state, frozen, availability, outdated, since }) {
   const parts = [
     state === "down" && `is down since ${until(since)}`,
     state === "joining" && "has not connected yet",
     frozen && `is left alone until ${until(frozen[0])}: ${frozen[1]}`,
     availability === "drain" && "is drained",
     availability === "pause" && "takes no new replicas",
+    outdated && "is outdated and gets no new replicas until its agent is upgraded (orchctl upgrade)",
   ];
   return `${name || "No node"} ${parts.filter(Boolean).join(", ") || "is ready"}`;
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use model::{
-    compat::unknown_to_old_agent,
     container::Protocol,
     counted::Counts,
     id::ServiceId,
@@ -102,18 +101,13 @@ pub(crate) fn candidates(nodes: &mut Nodes, template: &TaskTemplate) -> Arc<Bits
     nodes.lasting(&template.placement.constraints, |nodes| lasting(nodes, template, None).nodes)
 }
 
-/// Removes the nodes that secrets, a lease, a signed image, an old agent, a published port or the
+/// Removes the nodes that secrets, a lease, an outdated agent, a published port or the
 /// maximum per node exclude; reservations are checked node by node.
 pub(crate) fn narrow(nodes: &Nodes, candidates: &mut Bits, service: ServiceId, template: &TaskTemplate) {
     if template.container.has_files() || template.container.lease.is_some() {
         candidates.keep(&nodes.files);
     }
-    if !template.container.signatures.is_empty() {
-        candidates.keep(&nodes.signatures);
-    }
-    if unknown_to_old_agent(&template.container).is_some() {
-        candidates.keep(&nodes.upgraded);
-    }
+    candidates.keep(&nodes.up_to_date);
     for port in host_ports(template) {
         candidates.drop_all(&nodes.with_port(&port));
     }
@@ -124,8 +118,13 @@ pub(crate) fn narrow(nodes: &Nodes, candidates: &mut Bits, service: ServiceId, t
     }
 }
 
+/// The filter of outdated agents, which a [restart](crate::upgrade) skips.
+pub(crate) fn up_to_date(nodes: &Nodes, filtered: &mut Filtered) {
+    filtered.keep(|| "with an outdated agent (orchctl upgrade)".into(), &nodes.up_to_date);
+}
+
 /// The filters that depend on what runs, and on what few templates need: memory for secrets and
-/// leases, an agent that is new enough, published port, maximum per node, CPU and memory
+/// leases, published port, maximum per node, CPU and memory
 /// reservations, devices and counted resources.
 pub(crate) fn passing(nodes: &Nodes, filtered: &mut Filtered, service: ServiceId, template: &TaskTemplate) {
     if template.container.has_files() {
@@ -133,12 +132,6 @@ pub(crate) fn passing(nodes: &Nodes, filtered: &mut Filtered, service: ServiceId
     }
     if template.container.lease.is_some() {
         filtered.keep(|| "without memory for leases".into(), &nodes.files);
-    }
-    if !template.container.signatures.is_empty() {
-        filtered.keep(|| "whose agents do not verify signatures yet".into(), &nodes.signatures);
-    }
-    if let Some(what) = unknown_to_old_agent(&template.container) {
-        filtered.keep(|| format!("with an agent too old for {what} (orchctl upgrade)"), &nodes.upgraded);
     }
     for port in host_ports(template) {
         let is_taken = |number| nodes.port_taken(number, &[port]);

@@ -174,6 +174,25 @@ fn place_on(
     Ok((task, only))
 }
 
+/// Takes a place for a task that [restarts](crate::upgrade) on a node whose agent is outdated.
+/// Returns `None` if another filter excludes the node.
+pub(crate) fn place_restart(
+    nodes: &mut Nodes,
+    want: Want<'_>,
+    node: NodeId,
+    task: impl FnOnce() -> TaskId,
+) -> Option<(TaskId, NodeId)> {
+    let (number, template) = (nodes.number(node)?, want.template());
+    let mut filtered = filter::lasting(nodes, &template, Some(number));
+    filter::passing(nodes, &mut filtered, want.service.id, &template);
+    if filtered.nodes.is_empty() {
+        return None;
+    }
+    let (task, shape) = (task(), nodes.shape_for(want.service.id, want.counted(), &template));
+    nodes.hold(task, number, shape, None);
+    Some((task, node))
+}
+
 /// Whether any node would take a task.
 pub(crate) fn fits(nodes: &mut Nodes, want: Want<'_>) -> bool {
     !filtered(nodes, want, None).nodes.is_empty()
@@ -196,6 +215,7 @@ pub(crate) fn lack(nodes: &mut Nodes, want: Want<'_>, node: NodeId) -> Option<St
 fn filtered(nodes: &mut Nodes, want: Want<'_>, only: Option<u32>) -> Filtered {
     let template = want.template();
     let mut filtered = filter::lasting(nodes, &template, only);
+    filter::up_to_date(nodes, &mut filtered);
     filter::passing(nodes, &mut filtered, want.service.id, &template);
     filtered
 }

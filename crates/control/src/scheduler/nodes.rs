@@ -14,9 +14,11 @@ use model::{
     node::{Availability, Node, NodeState},
     placement::{Attribute, Constraint},
     service::{TaskTemplate, TemplateVersion},
+    version::MinorVersion,
 };
 use planted::Bug;
 use rustc_hash::FxHashMap;
+use store::Store;
 
 use super::{
     bits::Bits,
@@ -54,10 +56,10 @@ pub(crate) struct Nodes {
     pub(crate) engine: Bits,
     /// Whose agents keep secrets and configs in memory.
     pub(crate) files: Bits,
-    /// Whose agents verify signatures of images.
-    pub(crate) signatures: Bits,
-    /// Whose agents are newer than 0.2.
-    pub(crate) upgraded: Bits,
+    /// Whose agents are not outdated.
+    pub(crate) up_to_date: Bits,
+    /// What agents are compared with. The view is rebuilt when it changes.
+    pub(crate) managers_version: Option<MinorVersion>,
     /// Whose agents say that a disk is full.
     pub(crate) full_disk: Bits,
     by_load: BTreeMap<u32, Level>,
@@ -75,6 +77,16 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
+    /// A view without nodes.
+    pub(crate) fn new(store: &Store) -> Self {
+        Self { managers_version: store.managers_version(), ..Self::default() }
+    }
+
+    /// Whether any node's agent is outdated.
+    pub(crate) fn has_outdated(&self) -> bool {
+        self.up_to_date.count() < self.present.count()
+    }
+
     /// The number of a node.
     pub(crate) fn number(&self, id: NodeId) -> Option<u32> {
         self.numbers.get(&id).copied()
@@ -155,8 +167,9 @@ impl Nodes {
         self.active.set(number, is_active || planted::is(Bug::AvailabilityIgnored));
         self.engine.set(number, node.facts.engine_ok);
         self.files.set(number, node.facts.files);
-        self.signatures.set(number, node.facts.signatures);
-        self.upgraded.set(number, !node.facts.has_old_agent());
+        let is_outdated =
+            self.managers_version.is_some_and(|version| version.is_newer_than(&node.facts.agent));
+        self.up_to_date.set(number, !is_outdated || planted::is(Bug::OutdatedNodeUsed));
         self.full_disk.set(number, node.facts.full_disk().is_some());
         for (constraint, nodes) in &mut self.constraints {
             nodes.set(number, constraint.admits(node));
@@ -176,7 +189,7 @@ impl Nodes {
         self.leave_load(number, 0);
         self.lasting.clear();
         let states = [&mut self.present, &mut self.ready, &mut self.active, &mut self.engine];
-        let abilities = [&mut self.files, &mut self.signatures, &mut self.upgraded, &mut self.full_disk];
+        let abilities = [&mut self.files, &mut self.up_to_date, &mut self.full_disk];
         for set in states.into_iter().chain(abilities) {
             set.remove(number);
         }

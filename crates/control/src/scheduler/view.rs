@@ -40,7 +40,7 @@ pub(crate) fn without_standby(store: &Store) -> Nodes {
 
 /// The view of the nodes as the store gives it.
 pub(crate) fn built(store: &Store) -> Nodes {
-    let mut nodes = Nodes::default();
+    let mut nodes = Nodes::new(store);
     let mut order: Vec<_> = store.nodes().collect();
     order.sort_by_key(|node| (node.joined, node.id));
     order.into_iter().for_each(|node| {

@@ -30,6 +30,9 @@ use crate::{
 const INTERRUPTED: &str =
     "its replicas were healthy, and their node or engine went down while they were watched";
 
+/// By this much a rollout's wait for an upgrade is extended at a time, each time with a log entry.
+const UPGRADE_WAIT: Duration = Duration::from_secs(3_600);
+
 /// Soaks that begin anew prolong a rollout to at most so many times its time.
 const MAX_SOAKS: u32 = 3;
 
@@ -54,12 +57,13 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
         let failure = failure.failure.as_deref().unwrap_or_default();
         return fail(service, rollout, standings, failure, now);
     }
-    let counted = || standings.iter().filter(|standing| !standing.excluded && !standing.held);
+    let counted = || standings.iter().filter(|it| !it.excluded && !it.held && !it.awaits_upgrade);
     let settled = counted().all(|standing| !standing.in_flight);
     let remaining = counted().any(|standing| standing.goes.is_some() || standing.ended_outdated);
     if settled && !remaining {
         let frozen = standings.iter().filter_map(|standing| standing.frozen).max();
-        return match (frozen.or_else(|| after_failover(store, service, now)), rollout.holding()) {
+        let until = frozen.or_else(|| after_failover(store, service, now));
+        return match (until.or_else(|| after_upgrade(rollout, standings, now)), rollout.holding()) {
             (Some(until), _) => thaw(service, rollout, standings.len(), until),
             (None, Some(_)) => hold(store, service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
@@ -107,6 +111,12 @@ fn after_failover(store: &Store, service: &Service, now: ClusterTime) -> Option<
     is_stopped.then(|| known.unwrap_or(now + model::exec::MAX_LIFE))
 }
 
+/// Until when a rollout waits for agents to be upgraded. The wait is renewed, and shortened at its end.
+fn after_upgrade(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Option<ClusterTime> {
+    let known = rollout.counts_from.filter(|until| *until > now);
+    standings.iter().any(|standing| standing.awaits_upgrade).then(|| known.unwrap_or(now + UPGRADE_WAIT))
+}
+
 /// Whether no replica has been healthy with the release: all are on nodes that are paused or on
 /// servers that are down. Nobody waits for workstations, which are off for the night, for the nodes
 /// of a global service, or on a way back for what does not serve anyway.
@@ -146,7 +156,7 @@ pub(super) fn shortened(
     let hook = service.spec.update.pre_deploy.as_ref().map_or(Duration::ZERO, |hook| hook.timeout + SLACK);
     let is_beyond = rollout.deadline.is_some_and(|known| known > deadline + hook);
     let counts_from = rollout.counts_from.map(|from| from.min(begin));
-    (is_beyond && standings.iter().all(|standing| standing.frozen.is_none())).then(|| Rollout {
+    (is_beyond && standings.iter().all(|it| it.frozen.is_none() && !it.awaits_upgrade)).then(|| Rollout {
         deadline: Some(deadline),
         counts_from,
         ..rollout.clone()

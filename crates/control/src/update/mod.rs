@@ -29,6 +29,8 @@
 //! To a slot on a frozen node ([`frozen`](slots::frozen)) a rollout is paused as well. It waits for the last one, and that time
 //! does not count.
 //!
+//! It waits in the same way for an [agent's upgrade](crate::upgrade) that a successor depends on.
+//!
 //! While the pre-deploy hook has not succeeded, a rollout is paused to every slot. So it is while
 //! it waits for the release of a service that it needs ([`order`](crate::order)). A database's
 //! release stops no replica while a service that needs it migrates.
@@ -46,9 +48,8 @@ use std::time::Duration;
 
 use model::{
     command::Decision,
-    compat,
-    node::{Availability, Node},
-    service::{FailureAction, Mode, RolloutState, Service},
+    node::NodeState,
+    service::{FailureAction, Mode, RolloutState, Service, Slot},
     task::Task,
 };
 
@@ -59,13 +60,11 @@ use crate::{
     home::{self, Home},
     lease, needs,
     pass::{Fill, Key, Pass},
-    reconcile::{
-        global,
-        slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
-    },
+    reconcile::slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
     room,
+    scheduler::Want,
     slots::{self, is_under_way},
-    stack, standby, unready, writers,
+    stack, standby, unready, upgrade, writers,
 };
 use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
@@ -91,8 +90,8 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     let mut standings: Vec<Standing<'_>> =
         slots.into_iter().map(|slot| Standing::judge(pass, service, slot, may_skip, waited)).collect();
     fetch::judge(pass, service, &mut standings);
-    keep_on_old_agents(pass, service, &mut standings);
-    keep_on_paused_nodes(pass, service, &mut standings);
+    keep_global_on_outdated_nodes(pass, service, &mut standings);
+    keep_on_closed_nodes(pass, service, &mut standings);
     keep_without_room(pass, service, &mut standings);
     keep_with_data(pass, service, &mut standings);
     keep_for_lease(pass, service, &mut standings);
@@ -148,41 +147,50 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     }
 }
 
-/// No replica is stopped for a successor that its node's agent is too old for and no other node
-/// can take: the release fails while it still runs.
-fn keep_on_old_agents(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
-    let template = &service.spec.template;
-    let Some(what) = compat::unknown_to_old_agent(&template.container) else { return };
-    let takes = |node: &Node| !node.facts.has_old_agent() && global::wants(template, node, false);
-    let is_tied = service.spec.mode == Mode::Global || template.container.volumes().next().is_some();
-    if !is_tied && pass.store.nodes().any(takes) {
+/// A global service keeps its task on an outdated node. A slot without one gets it after the
+/// upgrade, and does not hold up the rollout.
+fn keep_global_on_outdated_nodes(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+    if service.spec.mode != Mode::Global || planted::is(Bug::OutdatedNodeEmptied) {
         return;
     }
+    let store = pass.store;
     for standing in standings.iter_mut().filter(|standing| !standing.leaves) {
-        let node = standing.goes.and_then(|old| node_of(pass.store, old));
-        let Some(node) = node.filter(|node| node.facts.has_old_agent()) else { continue };
-        let host = &node.facts.hostname;
-        standing
-            .hold_back(service, format!("the agent of node {host} is too old for {what}: orchctl upgrade"));
+        let Slot::Node(id) = standing.slot else { continue };
+        let Some(node) = store.node(id).filter(|node| store.has_outdated_agent(node)) else { continue };
+        if standing.stays.is_some_and(|task| task.node.is_some()) {
+            continue;
+        }
+        let runs = standing.goes.is_some_and(|task| task.node.is_some());
+        if runs || standing.stays.is_some() {
+            (standing.awaits_node, standing.excluded, standing.failure) = (true, true, None);
+            standing.awaits_upgrade = runs && node.state == NodeState::Ready;
+        }
     }
 }
 
-/// A paused node does not take the successor of its replica. Unless another one would, the replica
-/// is passed over like one whose node is down.
-fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+/// A paused or outdated node does not take the successor of its replica. Unless another one would,
+/// the replica is passed over like one whose node is down, or waits for the upgrade.
+fn keep_on_closed_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     let store = pass.store;
     // A place that is free may be meant for another successor.
     let is_unplaced = |it: &Standing<'_>| it.in_flight && it.stays.is_none_or(|task| task.node.is_none());
     let mut is_promised = standings.iter().any(|standing| !standing.excluded && is_unplaced(standing));
-    let is_paused = |standing: &Standing<'_>| {
-        let node = standing.goes.and_then(|old| node_of(store, old));
-        node.is_some_and(|node| node.spec.availability == Availability::Pause)
+    let is_closed = |standing: &Standing<'_>| {
+        let Some(node) = standing.goes.and_then(|old| node_of(store, old)) else { return false };
+        let want = Want { service, version: service.template, only: None, avoid: &[], hook: false };
+        // New constraints or reservations may leave the successor only an outdated node.
+        let needs_outdated_node = || {
+            pass.nodes.has_outdated()
+                && upgrade::awaited_node(store, service, standing.slot).is_some()
+                && !room::fits_beside_what_stays(store, want, node.id)
+        };
+        room::takes_no_successor(store, node) || needs_outdated_node()
     };
-    let mut paused: Vec<_> =
-        standings.iter_mut().filter(|it| it.lacks_successor(service) && is_paused(it)).collect();
+    let mut closed: Vec<_> =
+        standings.iter_mut().filter(|it| it.lacks_successor(service) && is_closed(it)).collect();
     // In the order in which they are replaced.
-    paused.sort_by_key(|standing| (standing.healthy, standing.slot));
-    for standing in paused {
+    closed.sort_by_key(|standing| (standing.healthy, standing.slot));
+    for standing in closed {
         let mut has_place = room::has_place(store, pass.nodes, service, standing.slot);
         if !has_place && standby::make_room_ahead(pass, service, service.template, standing.slot) {
             standing.awaits_node = true;
@@ -206,6 +214,7 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
             standing.awaits_node = true;
             // One that is not healthy still counts against the others.
             standing.excluded |= standing.healthy;
+            standing.awaits_upgrade = upgrade::awaited_node(store, service, standing.slot).is_some();
         }
         // Also with a place: another service may take it before this replica's turn comes.
         pass.wait(service.id, standing.slot);

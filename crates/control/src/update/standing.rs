@@ -194,9 +194,11 @@ pub(super) struct Standing<'a> {
     pub(super) frozen: Option<ClusterTime>,
     /// The successor has no room but the old replica's, and nobody insisted on start-first.
     pub(super) needs_its_room: bool,
-    /// Its node cannot run its successor yet: it is paused, its agent is too old, it lacks a label,
+    /// Its node cannot run its successor yet: it is paused, its agent is outdated, it lacks a label,
     /// or it lacks the new image and no waiting rollout holds the slot.
     pub(super) awaits_node: bool,
+    /// Its successor can only go to a node whose agent is outdated.
+    pub(super) awaits_upgrade: bool,
     /// Its drain was not forced, and no other node has room for it.
     pub(super) awaits_room: bool,
     /// Not counted because its new template did not become healthy here.
@@ -261,6 +263,7 @@ impl<'a> Standing<'a> {
             needs_its_room: for_room.is_none()
                 && goes.zip(stays).is_some_and(|pair| needs_its_room(pass, service, pair)),
             awaits_node: false,
+            awaits_upgrade: false,
             awaits_room: false,
             given_up: false,
             overdue: false,

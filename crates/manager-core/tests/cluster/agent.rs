@@ -76,10 +76,11 @@ pub struct Agent {
     pub routes_at_once: bool,
     /// Parts of a change of the routes that is arriving.
     routes_arriving: Vec<RouteChange>,
-    /// The newest version of the conversation that its program speaks.
     /// What it was last told of the authority, and whether it is to have another certificate.
     pub authority: Option<(String, bool)>,
     pub protocol: u32,
+    /// The version of its program.
+    pub version: &'static str,
     /// Which process it is.
     pub run: u64,
 }
@@ -122,6 +123,7 @@ impl Agent {
             routes_at_once: true,
             routes_arriving: Vec::new(),
             protocol: PROTOCOL,
+            version: "0.4.0",
             authority: None,
             run: 1,
         }
@@ -150,8 +152,9 @@ impl Agent {
             cpu_millis: 64_000,
             memory: 1 << 40,
             files: true,
-            signatures: self.protocol >= 5,
-            standby: self.protocol >= PROTOCOL,
+            agent: self.version.into(),
+            signatures: true,
+            standby: true,
             mesh: self.mesh.clone(),
             ..Facts::default()
         }

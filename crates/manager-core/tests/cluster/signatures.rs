@@ -14,7 +14,6 @@ use model::{
     registry::{DefaultRegistry, RegistrySpec},
     request::{ApiError, ErrorCode, Request, Response},
     service::{ReleaseNote, RestartPolicy, Service, ServiceSpec, TemplateVersion},
-    session::PROTOCOL,
     signature::{FoundSignature, ImageSignature},
 };
 
@@ -410,27 +409,6 @@ fn signatures_that_nobody_asks_for_are_not_kept_whoever_sends_them() {
         service.spec.template.container.signatures.clone()
     };
     assert_eq!((kept("web"), kept("other")), (vec![sent], vec![]));
-}
-
-#[test]
-fn agent_of_before_gets_no_signed_image_until_it_is_upgraded() {
-    let mut world = site(good);
-    let node = *world.agents.keys().next().expect("a node");
-    let program = |world: &mut World, protocol| {
-        world.agents.get_mut(&node).expect("the agent").protocol = protocol;
-        world.hang_up(node);
-        world.run_for(Duration::from_secs(5));
-    };
-    program(&mut world, 4);
-    create(&mut world, TAG).expect("signed");
-    world.run_for(Duration::from_secs(5));
-    assert!(world.agents[&node].held.is_empty());
-    let id = web(&world).id;
-    let waiting = world.store(ONE).tasks_of_service(id).next().expect("a task").clone();
-    let reason = waiting.pending.expect("it waits").message;
-    assert!(reason.contains("do not verify signatures yet"), "{reason}");
-    program(&mut world, PROTOCOL);
-    settled(&mut world);
 }
 
 #[test]

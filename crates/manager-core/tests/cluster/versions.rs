@@ -99,6 +99,32 @@ fn a_manager_whose_record_says_0_2_starts_as_a_later_version() {
     world.until("two replicas", |world| world.agents[&node].running() == 2);
 }
 
+#[test]
+fn a_node_is_outdated_once_all_managers_are_newer_and_until_its_agent_is_upgraded() {
+    let mut world = World::of_three(46);
+    let node = world.join_node();
+    for member in [ONE, TWO, THREE] {
+        restart_and_report(&mut world, member, "0.4.0");
+    }
+    let is_outdated = |world: &mut World| match world.admin(Request::GetNode(node.to_string())) {
+        Response::Node(view) => view.outdated,
+        other => panic!("{other:?}"),
+    };
+    for member in [ONE, TWO, THREE] {
+        assert!(!is_outdated(&mut world));
+        restart_and_report(&mut world, member, "0.10.0");
+    }
+    assert!(is_outdated(&mut world));
+    world.create("web", 1);
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(running(&world), 0);
+
+    world.agents.get_mut(&node).expect("an agent").version = "0.10.0";
+    world.hang_up(node);
+    world.until("the replica runs", |world| running(world) == 1);
+    assert!(!is_outdated(&mut world));
+}
+
 fn running(world: &World) -> usize {
     world.agents.values().map(Agent::running).sum()
 }

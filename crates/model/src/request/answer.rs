@@ -190,6 +190,9 @@ pub struct NodeView {
     pub tasks: Vec<Task>,
     /// Reserved by them: thousandths of a core, bytes.
     pub reserved: (u64, u64),
+    /// Its agent is of an earlier release than the managers: the node keeps its tasks and gets no new ones.
+    #[serde(default)]
+    pub outdated: bool,
 }
 
 /// A service in a list.

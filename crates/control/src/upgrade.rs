@@ -1,0 +1,48 @@
+//! Nodes whose agent is [outdated](Store::has_outdated_agent): they get no new tasks, and keep those
+//! that they have.
+//!
+//! Three rules follow from that:
+//!
+//! - The scheduler filters such a node out.
+//! - A slot may still restart there. A task with the spec of the slot's last one, on the same node,
+//!   asks nothing new of the agent. It is placed when no other node can take the slot, even if the
+//!   service has a newer spec by then.
+//! - A rollout stops no replica whose successor could only go to such a node. It waits for the
+//!   upgrade as for the end of a freeze.
+
+use model::{
+    node::{Node, NodeState},
+    service::{Service, Slot},
+    task::Task,
+};
+use store::Store;
+
+use crate::{
+    home::{self, Home},
+    reconcile::slot::{has_ended_for_good, node_of},
+};
+
+/// The slot's last task, if that has stopped on an outdated node and may be restarted there.
+pub(crate) fn restartable<'a>(store: &'a Store, service: &Service, slot: Slot) -> Option<&'a Task> {
+    let tasks = store.tasks_of_slot(service.id, slot).filter(|task| task.node.is_some() && !task.stands_by());
+    let last = tasks.max_by_key(|task| (task.is_active(), task.since, task.created))?;
+    // A job retries a failed task; a service's restart policy has already given up on one.
+    let is_final = service.job.is_none() && has_ended_for_good(last);
+    let is_outdated = node_of(store, last).is_some_and(|node| store.has_outdated_agent(node));
+    (is_outdated && !last.is_active() && !is_final && slot != Slot::HOOK).then_some(last)
+}
+
+/// The first ready node that could take the slot's successor if its agent were upgraded.
+pub(crate) fn awaited_node<'a>(store: &'a Store, service: &Service, slot: Slot) -> Option<&'a Node> {
+    let template = &service.spec.template;
+    let is_awaited = |node: &&Node| {
+        store.has_outdated_agent(node) && node.state == NodeState::Ready && template.placement.admits(node)
+    };
+    match (slot, home::of(store, service, template, slot)) {
+        (Slot::Node(node), _) | (Slot::Replica(_), Home::At { node, .. }) => {
+            store.node(node).filter(is_awaited)
+        }
+        (Slot::Replica(_), Home::Open { .. }) => store.nodes().find(is_awaited),
+        (Slot::Replica(_), Home::Unclear { .. } | Home::Apart { .. }) => None,
+    }
+}
