@@ -33,7 +33,7 @@ use tokio::{
 
 use crate::{
     frame,
-    mesh::{Settings, current, leave_links},
+    mesh::{Settings, current},
     metrics::Counts,
     program,
 };
@@ -199,7 +199,6 @@ impl Keeper {
     async fn greet(&self) -> Result<(UnixStream, Greeting)> {
         let mut stream = UnixStream::connect(socket(&self.directory)).await.context("its socket")?;
         let hello = greeting(&mut stream, self.node).await?;
-        leave_links(&self.directory).context("links to its sockets")?;
         Ok((stream, hello))
     }
 

@@ -43,7 +43,7 @@ use std::{net::IpAddr, path::Path, time::Duration};
 use anyhow::{Context, Result};
 use mesh::control::MeshConfig;
 pub use peers::images::dial as dial_for_images;
-pub use user::{current, forget, leave_links, listen_for_images, user_of};
+pub use user::{current, forget, listen_for_images, user_of};
 
 /// Bytes of one file of the access log, and how many files there are, unless something else is said.
 pub const ACCESS_LOG_SIZE: u64 = 16 << 20;

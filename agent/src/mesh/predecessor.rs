@@ -7,8 +7,7 @@
 //! - [`SAVED`]: the configuration's file is up to date;
 //! - [`CUT`] and a task's id: what is still open to that task is to be ended.
 //!
-//! A process of 0.2 takes the last two for tasks that it does not have. One that has a predecessor
-//! of its own passes all of it on.
+//! A process that has a predecessor of its own passes all of it on.
 
 use std::{
     collections::BTreeMap,

@@ -33,8 +33,6 @@ use crate::{
 
 /// The user, unless the admin names another. A machine without it leaves the process to the agent's.
 const USER: &str = "orch-traffic";
-/// What agents of versions without such a user look for there.
-const SOCKETS: [&str; 2] = ["mesh.sock", handover::SOCKET];
 /// Where that process finds the agent for other nodes that want images.
 pub const IMAGES_SOCKET: &str = "images.sock";
 /// Ports below 1024, and pipes for more than a thousand connections.
@@ -112,23 +110,13 @@ fn reads_files_as_root(agent: &Path) -> bool {
 /// Where the process that serves an agent's directory has its files.
 pub fn current(agent: &Path) -> PathBuf {
     let home = agent.join(TRAFFIC);
-    // Sockets outlast their processes, and after a way back to 0.2 there is one in both places.
+    // In a directory of 0.2 the socket is at the top. Sockets outlast their processes, so after a
+    // failed upgrade there is one in both places.
     let made = |directory: &Path| {
-        let socket = fs::symlink_metadata(directory.join(SOCKETS[0])).ok()?;
+        let socket = fs::symlink_metadata(directory.join("mesh.sock")).ok()?;
         socket.modified().ok().filter(|_| !socket.is_symlink())
     };
     if made(&home).is_some() && made(&home) >= made(agent) { home } else { agent.to_owned() }
-}
-
-/// Lets an agent of an older version find the process too.
-///
-/// # Errors
-/// The disk fails.
-pub fn leave_links(agent: &Path) -> io::Result<()> {
-    if current(agent) == agent {
-        return Ok(());
-    }
-    SOCKETS.iter().try_for_each(|name| symlink_anew(&Path::new(TRAFFIC).join(name), &agent.join(name)))
 }
 
 /// Removes what a process that has ended left of the node: its routes and its identity.

@@ -14,8 +14,6 @@ use model::{
 
 use crate::{action::Action, agent::Agent, event::Part};
 
-/// The version of the conversation that knows them.
-const PROTOCOL: u32 = 7;
 /// A manager answers at once; one that cannot yet, or says nothing, is asked again after this.
 const AGAIN: Duration = Duration::from_secs(2);
 
@@ -49,7 +47,7 @@ impl Certificates {
 impl Agent {
     /// Asks for what is missing or was replaced, and wipes what no port needs.
     pub(crate) fn follow_certificates(&mut self, now: Instant) {
-        let Some(connection) = self.session.open_with(PROTOCOL).filter(|_| self.traffic.is_told()) else {
+        let Some(connection) = self.session.open().filter(|_| self.traffic.is_told()) else {
             // Nobody to ask, nor to say what is needless: the next session begins anew. A secret
             // may be removed and made again meanwhile, and count its versions from 1.
             self.certificates.0.values_mut().for_each(|standing| (standing.kept, standing.asked) = (0, None));

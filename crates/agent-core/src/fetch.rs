@@ -20,9 +20,6 @@ use crate::{
     pulls::{Begun, Given, PullDecision},
 };
 
-/// The version of the conversation that knows of fetches that are delayed.
-const PROTOCOL: u32 = 7;
-
 /// Wishes at a time; managers have as many rollouts under way on one node at most.
 const MAX_FETCHES: usize = 64;
 /// A login may be on its way to the registry, or another image on its way out; then a refusal is
@@ -203,7 +200,7 @@ impl Agent {
     }
 
     fn tell_delay(&mut self, fetch: TaskId, why: String) {
-        if self.session.open_with(PROTOCOL).is_some() {
+        if self.session.open().is_some() {
             self.tell(AgentMessage::FetchDelayed { fetch, why });
         }
     }

@@ -22,8 +22,6 @@ use crate::{
     task::Task,
 };
 
-/// The version of the conversation that knows secrets and configs.
-const PROTOCOL: u32 = 4;
 /// A manager that cannot give them yet is asked again after this.
 const AGAIN: Duration = Duration::from_secs(2);
 /// For the next part of an answer. Nothing is lost on a connection, but megabytes may be ahead of it,
@@ -80,7 +78,7 @@ impl Agent {
         let Some(missing) = task.spec().filter(|spec| spec.has_files()).map(|_| words(task)) else {
             return Ok(());
         };
-        let open = self.session.open_with(PROTOCOL);
+        let open = self.session.open();
         let (wait, message) = match (self.files.standings.get(&id), open) {
             (Some(Standing::Kept), _) => return Ok(()),
             (Some(Standing::Keeping), _) => (None, None),

@@ -11,11 +11,7 @@ use std::{
     time::Duration,
 };
 
-use model::{
-    id::TaskId,
-    session::{AgentMessage, LEASES_SINCE},
-    time::Instant,
-};
+use model::{id::TaskId, session::AgentMessage, time::Instant};
 
 use crate::{action::Action, agent::Agent, container::Phase, task::Task};
 
@@ -71,7 +67,7 @@ impl Agent {
     /// hold what others have by now.
     pub(crate) fn ask_for_leases(&mut self, now: Instant) {
         let is_leased = |task: &Task| task.lease().is_some() && !task.is_over();
-        let asks = self.confirmed && self.session.open_with(LEASES_SINCE).is_some();
+        let asks = self.confirmed && self.session.open().is_some();
         if !asks || !self.tasks.values().any(is_leased) {
             self.leases.ask_at = None;
             return;

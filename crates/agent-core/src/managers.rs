@@ -81,9 +81,15 @@ impl Agent {
         }
         self.session.heard(now);
         match message {
-            ManagerMessage::Welcome { protocol, fence, heartbeat, managers } => {
+            ManagerMessage::Welcome { protocol, .. } if protocol < PROTOCOL => {
+                self.leave(
+                    "the manager's version is not supported; upgrade the managers before the agents",
+                    now,
+                );
+            }
+            ManagerMessage::Welcome { fence, heartbeat, managers, .. } => {
                 self.learn(managers);
-                self.welcome(fence, (protocol, heartbeat), now);
+                self.welcome(fence, heartbeat, now);
             }
             ManagerMessage::Redirect { leader, managers } => {
                 // One that does not lead may have been off for long, and know none of today's.
@@ -165,11 +171,11 @@ impl Agent {
         }
     }
 
-    fn welcome(&mut self, fence: Fence, (protocol, heartbeat): (u32, std::time::Duration), now: Instant) {
+    fn welcome(&mut self, fence: Fence, heartbeat: std::time::Duration, now: Instant) {
         match self.assignments.open(fence) {
             Ok(()) => {
                 self.pending.fence = true;
-                self.session.welcome(protocol, heartbeat, now);
+                self.session.welcome(heartbeat, now);
                 self.dirty.extend(self.pull_permits.unasked());
                 // Those that wait for files ask this manager.
                 self.dirty.extend(self.tasks.keys().copied());

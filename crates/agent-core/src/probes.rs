@@ -340,7 +340,6 @@ impl Agent {
                 continue;
             }
             let probe = of_kind(&spec.probes, track.kind);
-            // An older manager may have sent the task again without it.
             let Some(probe) = probe else { continue };
             // A machine that has slept has not spent that time on the start.
             if track.kind == Kind::Startup && now.since(track.at) > ASLEEP {

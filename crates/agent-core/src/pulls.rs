@@ -21,8 +21,6 @@ use crate::{
     fetch::Fetching,
 };
 
-/// The version of the conversation that knows pulls.
-const PROTOCOL: u32 = 3;
 /// A manager answers at once; one that has just gone has a successor by then.
 const ANSWER: Duration = Duration::from_secs(5);
 /// So long a pull waits for its turn in the cluster, then it begins all the same: a bound that is lost somewhere must stop nobody.
@@ -117,7 +115,7 @@ impl PullPermits {
 impl Agent {
     /// Asks for a pull once, and says whether it may begin.
     pub(crate) fn may_pull(&mut self, pull: TaskId, image: &str, now: Instant) -> PullDecision {
-        let open = self.session.open_with(PROTOCOL);
+        let open = self.session.open();
         match (self.pull_permits.0.get(&pull), open) {
             (Some(PullPermit::Given(_)), _) | (None, None) => return PullDecision::Begin,
             (Some(PullPermit::Asked { until, .. } | PullPermit::Queued { until }), _) if *until <= now => {
@@ -134,20 +132,17 @@ impl Agent {
         PullDecision::Wait(until, false)
     }
 
-    /// What a pull that begins now has from a manager. One that does not know pulls permits it by
-    /// wanting the image.
+    /// What a pull that begins now has from a manager.
     pub(crate) fn begin_pull(&self, pull: TaskId) -> (Begun, Given) {
-        let older = self.session.open().is_some() && self.session.open_with(PROTOCOL).is_none();
         match self.pull_permits.given(pull) {
             Some(given) => (Begun::WithPermit, given),
-            None if older => (Begun::WithPermit, Given::default()),
             None => (Begun::Alone, Given::default()),
         }
     }
 
     /// The pull has ended, or is not wanted any more.
     pub(crate) fn end_pull(&mut self, pull: TaskId) {
-        if self.pull_permits.0.remove(&pull).is_some() && self.session.open_with(PROTOCOL).is_some() {
+        if self.pull_permits.0.remove(&pull).is_some() && self.session.open().is_some() {
             let came = self.tasks.get(&pull).is_some_and(|task| task.prepare.pulled)
                 || self.fetches.get(&pull).is_some_and(Fetching::has_come);
             self.tell(AgentMessage::PullEnded { pull, came });

@@ -33,11 +33,6 @@ use crate::{
 /// More services than this in one table are not taken: it would be larger than the mesh takes.
 const MAX_SERVICES: usize = 100_000;
 
-/// The version of the conversation that knows what meshes saw.
-const SEEN_SINCE: u32 = 3;
-/// The one that knows how many requests services get.
-const COUNTED_SINCE: u32 = 10;
-
 /// Problems told, and bytes of one: they are part of the node's record.
 const MAX_PROBLEMS: usize = 8;
 const MAX_PROBLEM: usize = 240;
@@ -250,16 +245,15 @@ impl Agent {
         }
     }
 
-    /// Managers that do not speak of it do without.
     pub(crate) fn mesh_saw(&mut self, seen: Vec<Seen>) {
-        if self.session.open_with(SEEN_SINCE).is_some() {
+        if self.session.open().is_some() {
             self.tell(AgentMessage::Seen(seen));
         }
     }
 
     /// What nobody hears is not told later: curves have a gap there.
     pub(crate) fn mesh_counted(&mut self, span: Duration, services: Vec<ServiceCounts>) {
-        if self.session.open_with(COUNTED_SINCE).is_some() {
+        if self.session.open().is_some() {
             self.tell(AgentMessage::Counted { span, services });
         }
     }

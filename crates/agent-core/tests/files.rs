@@ -35,7 +35,6 @@ fn mounting() -> Assignment {
 
 fn assigned() -> World {
     let mut world = World::new(1);
-    world.protocol = 4;
     world.engine_up();
     world.open_session();
     world.desired.insert(TASK, mounting());
@@ -207,7 +206,6 @@ fn files_are_wiped_when_the_task_has_stopped_and_when_it_is_gone() {
     assert_eq!(wipes(&world), 1);
 
     let mut world = World::new(2);
-    world.protocol = 4;
     world.ledger.files = BTreeSet::from([TASK]);
     world.restart();
     world.engine_up();

@@ -38,7 +38,7 @@ fn fuzz_manager_messages() {
     let mut left = LIFE;
     let said = [
         ManagerMessage::Welcome {
-            protocol: 1,
+            protocol: model::session::PROTOCOL,
             fence: world.fence,
             heartbeat: Duration::from_secs(1),
             managers: vec![ManagerAddress { id: model::id::MemberId(2), address: "m2:1".into() }],

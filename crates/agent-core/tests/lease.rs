@@ -9,7 +9,7 @@ use model::{
     container::ContainerSpec,
     id::TaskId,
     service::{RestartCondition, RestartPolicy},
-    session::{AgentMessage, Assignment, LEASES_SINCE, ManagerMessage},
+    session::{AgentMessage, Assignment, ManagerMessage},
     task::TaskState,
     time::Instant,
 };
@@ -28,7 +28,6 @@ fn leased() -> Assignment {
 
 fn assigned() -> World {
     let mut world = World::new(1);
-    world.protocol = LEASES_SINCE;
     world.engine_up();
     world.open_session();
     world.desired.insert(TASK, leased());

@@ -311,7 +311,6 @@ fn said_of_certificates(world: &mut World) -> Vec<String> {
 #[test]
 fn certificate_of_a_port_is_asked_for_and_again_when_its_secret_changes_and_wiped_with_the_port() {
     let mut world = World::new(1);
-    world.protocol = 7;
     world.engine_up();
     world.open_session();
     world.say(ManagerMessage::Routes(Box::new(certified(1, 1))));
@@ -351,7 +350,6 @@ fn certificate_of_a_port_is_asked_for_and_again_when_its_secret_changes_and_wipe
 #[test]
 fn node_that_answers_on_no_published_port_asks_for_no_certificate() {
     let mut world = World::new(1);
-    world.protocol = 7;
     world.engine_up();
     world.open_session();
     world.say(ManagerMessage::Routes(Box::new(RouteChange { ingress: false, ..certified(1, 1) })));

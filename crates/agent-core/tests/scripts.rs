@@ -46,6 +46,15 @@ fn every_script_tells_what_happens() {
 }
 
 #[test]
+fn an_agent_leaves_a_manager_of_an_unsupported_protocol() {
+    let mut world = World::new(1);
+    world.connect();
+    let (protocol, heartbeat) = (model::session::PROTOCOL - 1, Duration::from_secs(1));
+    world.say(ManagerMessage::Welcome { protocol, fence: world.fence, heartbeat, managers: Vec::new() });
+    assert!(!world.agent.is_in_session() && world.connection.is_none());
+}
+
+#[test]
 fn events_add_no_timers_to_a_task_that_waits() {
     let mut world = World::new(1);
     let script = include_str!("scripts/lost-volume.txt").lines().take_while(|line| *line != "state");
@@ -155,7 +164,7 @@ fn command(world: &mut World, words: &[&str]) {
             world.say(ManagerMessage::Fetch(words[1..].chunks(2).map(wish).collect()));
         }
         "queue" => world.say(ManagerMessage::PullQueued { pull: TaskId(number(1)) }),
-        "speaks" => world.protocol = u32::try_from(number(1)).unwrap(),
+        "manual-grants" => world.grants_pulls = false,
         "connect" => world.connect(),
         "welcome" => world.welcome(),
         "hang-up" => world.close_session(),

@@ -15,6 +15,7 @@ use model::{
     service::{Mode, Promotion, RolloutState, Service, Slot},
     task::{DOES_NOT_END, DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
     time::ClusterTime,
+    version::is_unsupported,
     volume::Volume,
 };
 use store::Store;
@@ -245,6 +246,10 @@ fn waiting_node(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Op
     let what = format!("node {}", node.facts.hostname);
     let problems = node.facts.own_problems();
     let why = match (node.state, node.spec.availability) {
+        (NodeState::Down, _) if is_unsupported(&node.facts.agent) => format!(
+            "down: its agent has version {}, which the managers refuse; upgrade it: orchctl upgrade",
+            node.facts.agent
+        ),
         (NodeState::Down, _) => match node.facts.full_disk() {
             // An agent that cannot store ends.
             Some(full) => format!("down: {}; it last said that {full}", node.message),

@@ -15,9 +15,6 @@ use model::{
 
 use crate::{Action, Manager, session::State};
 
-/// The version of the conversation with agents in which they hear of the authority.
-const HEARS: u32 = 6;
-
 impl Manager {
     /// The entry that puts another authority in the present one's place.
     ///
@@ -121,8 +118,7 @@ impl Manager {
     pub(crate) fn tell_agent_of_authority(&mut self, connection: u64, is_stale: bool) {
         let Some(cluster) = self.store.cluster() else { return };
         let Some(session) = self.sessions.by_connection.get(&connection) else { return };
-        let State::Open(open) = &session.state else { return };
-        if open.protocol < HEARS || (cluster.authority.former.is_empty() && !is_stale) {
+        if !matches!(session.state, State::Open(_)) || (cluster.authority.former.is_empty() && !is_stale) {
             return;
         }
         let behind = |node: &Node| cluster.authority.is_behind(node.certificate, node.joined);

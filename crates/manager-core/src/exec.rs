@@ -33,12 +33,6 @@ use crate::{
 
 /// Commands of one person at a time: some terminals, and a script that asks all replicas of a service.
 const MAX_OF_ONE: usize = 32;
-/// Since which version of the conversation agents run commands.
-pub(crate) const SINCE: u32 = 9;
-/// The same of images that people send.
-const LOADS_SINCE: u32 = 12;
-/// The same of copies from a container that has ended.
-const PREVIOUS_SINCE: u32 = 14;
 /// For so long work waits for an agent that may be restarting. Less than clients ask again, so that
 /// they hear a refusal if it stays away.
 const AGENT_RETURNS: Duration = Duration::from_secs(10);
@@ -176,13 +170,8 @@ impl Manager {
     fn place_load(&self, identity: &Identity, node: &str, exec: Box<Exec>) -> Result<Opening, ApiError> {
         let node = self.store.resolve_node(node)?;
         let (on, label) = (node.id, node.facts.hostname.clone());
-        let conflict = |message| Err(ApiError::new(ErrorCode::Conflict, message));
-        match self.agent_of(Some(on)) {
-            Some((_, open)) if open.protocol >= LOADS_SINCE => {}
-            Some(_) => {
-                return conflict(format!("the agent of node \"{label}\" is too old for this: upgrade it"));
-            }
-            None => return Err(self.not_connected(Some(on), format!("node \"{label}\" is not connected"))),
+        if self.agent_of(Some(on)).is_none() {
+            return Err(self.not_connected(Some(on), format!("node \"{label}\" is not connected")));
         }
         if exec.despite_freeze.is_none() {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
@@ -277,15 +266,11 @@ impl Manager {
             };
             return conflict(format!("task {label} does not run: it is {state}{cause}{hint}"));
         }
-        let needs = if work.is_in_previous() { PREVIOUS_SINCE } else { SINCE };
-        match self.agent_of(task.node) {
-            Some((_, open)) if open.protocol >= needs => Ok(()),
-            Some(_) => conflict(format!("the agent of node \"{node}\" is too old for this: upgrade it")),
-            None => {
-                let message = format!("task {label} cannot be reached: node \"{node}\" is not connected");
-                Err(self.not_connected(task.node, message))
-            }
+        if self.agent_of(task.node).is_none() {
+            let message = format!("task {label} cannot be reached: node \"{node}\" is not connected");
+            return Err(self.not_connected(task.node, message));
         }
+        Ok(())
     }
 
     /// Whether a node is ready, and may not have found this manager yet: its lead is new.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use control::Fetch;
 use model::{
-    container::{ContainerSpec, PullPolicy},
+    container::ContainerSpec,
     hash::Fnv,
     id::{NodeId, TaskId},
     registry::names_contents,
@@ -16,11 +16,6 @@ use model::{
 use store::Store;
 
 use crate::{Action, Manager, pins::PinState, session::State};
-
-/// The version of the conversation that knows fetches.
-const PROTOCOL: u32 = 3;
-/// The first one that only looks for an image which is never pulled.
-const LOOKS: u32 = 7;
 
 /// What nodes were told.
 #[derive(Default)]
@@ -54,19 +49,8 @@ impl Manager {
             self.lead.iter_mut().for_each(|lead| drop(lead.fetches.nodes.remove(&node)));
             return;
         };
-        let State::Open(open) = &session.state else { return };
-        let protocol = open.protocol;
-        if self.has_list(node, connection, &wanted) {
+        if !matches!(session.state, State::Open(_)) || self.has_list(node, connection, &wanted) {
             return;
-        }
-        // An older agent fetches with the task, or would pull what it is only to look for.
-        let store = self.store.clone();
-        let beyond = |fetch: &Fetch| {
-            let never = || container(&store, fetch).is_some_and(|spec| spec.pull == PullPolicy::Never);
-            protocol < PROTOCOL || (protocol < LOOKS && never())
-        };
-        for (_, fetch) in wanted.extract_if(.., |_, fetch| beyond(fetch)) {
-            self.fetch_settled(fetch, Ok(()));
         }
         let mut wishes = Vec::new();
         for (name, fetch) in wanted.clone() {

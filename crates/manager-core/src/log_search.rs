@@ -16,9 +16,6 @@ use crate::{
     views::MAX_LOG_STREAMS,
 };
 
-/// The version of the agents' conversation that knows searches.
-const SINCE: u32 = 10;
-
 impl Manager {
     /// Has the agents search and says which of them cannot.
     pub(crate) fn plan_search(
@@ -92,13 +89,12 @@ impl Manager {
         options: &LogOptions,
     ) -> LogSource {
         let (stream, missing) = match self.agent_of(Some(node)) {
-            Some((connection, open)) if open.protocol >= SINCE => {
+            Some((connection, _)) => {
                 let stream = self.next_id();
                 let message = ManagerMessage::SearchLogs { stream, service, options: options.clone() };
                 self.act(Action::SendAgent { connection, message });
                 (Some(stream), None)
             }
-            Some(_) => (None, Some("its agent is too old to search logs".to_owned())),
             None => (None, Some("the node is not connected".to_owned())),
         };
         LogSource { stream, task: TaskId::default(), label: name.clone(), node: name, missing }

@@ -27,8 +27,6 @@ use proto::codec::{Message, encode};
 
 use crate::{Manager, RecoverError, Recovered, proposal::Purpose, records, session::Hello};
 
-/// The first version of the conversation in which an agent names its writers.
-const NAMES_WRITERS: u32 = 14;
 /// Terms are raised by so many: the lost majority may have held elections that the survivor did not see.
 const TERM_GAP: u64 = 1_000;
 /// Managers that joined after the backup, or unknown to the survivor, are strangers as well.
@@ -262,8 +260,7 @@ impl Manager {
     /// not come yet, and the next release would start here.
     fn may_have_left(&self, node: NodeId, hello: &Hello) -> Vec<&str> {
         let store = &self.store;
-        // An older agent that has just started names only the tasks that it has looked at.
-        let restored = store.cluster().and_then(|it| it.restored).filter(|_| hello.protocol >= NAMES_WRITERS);
+        let restored = store.cluster().and_then(|it| it.restored);
         let is_forgotten = |task: &&Task| {
             restored.is_some_and(|at| task.created < at)
                 && !task.observed.state.is_terminal()

@@ -26,10 +26,6 @@ use crate::{
     session::{Open, Sessions, State},
 };
 
-/// The first version of the agents' conversation that knows routes.
-pub(crate) const SINCE: u32 = 2;
-/// The first version that makes sticky cookies with a secret.
-const COOKIES_SINCE: u32 = 7;
 /// What a service's route takes at most beside its endpoints and ports, encoded, with its names.
 const ROUTE: usize = 256;
 /// What an endpoint takes at most, with two networks and without its host name.
@@ -243,7 +239,7 @@ impl Manager {
         for connection in &connections {
             let Some(session) = by_connection.get_mut(connection) else { continue };
             let State::Open(open) = &mut session.state else { continue };
-            let Some(node) = self.store.node(session.node).filter(|_| open.protocol >= SINCE) else {
+            let Some(node) = self.store.node(session.node) else {
                 continue;
             };
             let own = nodes.contains(&session.node);
@@ -257,20 +253,19 @@ impl Manager {
     }
 
     /// What sticky cookies are to be made with from now on, if that is news. It comes to all nodes at once, as soon as those that answer
-    /// clients know of it: a client whose cookie some nodes do not understand would change its replica again and again.
+    /// clients are connected: a client whose cookie some nodes do not understand would change its replica again and again.
     fn secret_of_cookies(&self) -> Option<Clear> {
         let lead = self.lead.as_ref().filter(|lead| lead.routes.cookies.is_empty())?;
         if lead.routes.nodes.is_empty() {
             // Nobody came since it was last looked.
             return None;
         }
-        let knows = |node: &Node| {
-            self.agent_of(Some(node.id)).is_some_and(|(_, open)| open.protocol >= COOKIES_SINCE)
-        };
+        let is_connected = |node: &Node| self.agent_of(Some(node.id)).is_some();
         // Known ones first: a missing server is found without a look at all workstations.
         let known = lead.routes.ingress.iter().filter_map(|id| self.store.node(*id));
         let nodes = known.chain(self.store.nodes());
-        if !nodes.filter(|node| node.state == NodeState::Ready && routes::is_ingress(node)).all(knows) {
+        if !nodes.filter(|node| node.state == NodeState::Ready && routes::is_ingress(node)).all(is_connected)
+        {
             return None;
         }
         Some(seal::derived(self.authority_key().ok()?.reveal(), "orch sticky cookies"))
@@ -298,7 +293,7 @@ impl Manager {
 
     fn behind(&self) -> impl Iterator<Item = &Node> {
         let behind = self.sessions.by_connection.values().filter(|session| match &session.state {
-            State::Open(open) => open.protocol >= SINCE && open.routes.is_behind(),
+            State::Open(open) => open.routes.is_behind(),
             _ => false,
         });
         behind.filter_map(|session| self.store.node(session.node))

@@ -33,8 +33,6 @@ const TIME_OFF: Duration = Duration::from_secs(6 * 60);
 const MAX_SESSIONS: usize = 20_000;
 /// Every agent beats at least so often within the patience with its node.
 const LEAST_BEATS: u32 = 5;
-/// The same for agents of 0.2, which would give a leader up sooner if they beat more often.
-const LEAST_BEATS_OF_OLD: u32 = 3;
 /// From so many agents on, nodes with a long patience beat more rarely, as Nomad's do.
 const MANY_SESSIONS: u32 = 1_000;
 /// Then each of them adds so much to the time between two beats.
@@ -47,8 +45,6 @@ const HELLO_WITHIN: Duration = Duration::from_secs(10);
 /// An agent that is there answers within this time. Less than agents wait for their welcome, and
 /// than a node may be silent.
 const PONG_WITHIN: Duration = Duration::from_millis(700);
-/// Since which version of the conversation agents answer.
-const PONG_SINCE: u32 = 8;
 /// Who was refused because another machine is that node may ask again after so long: the other one
 /// may have gone.
 const RIVAL_AGAIN: Duration = Duration::from_secs(10);
@@ -63,7 +59,7 @@ const REGISTRATION_TIME: Duration = Duration::from_secs(10);
 /// What an agent said of itself first.
 #[derive(Debug, Clone)]
 pub(crate) struct Hello {
-    pub(crate) protocol: u32,
+    protocol: u32,
     pub(crate) facts: Facts,
     pub(crate) fence: Option<Fence>,
     pub(crate) hash: u64,
@@ -82,8 +78,6 @@ pub(crate) struct Open {
     pub(crate) offered: Option<u64>,
     /// The next set is a whole one.
     pub(crate) whole: bool,
-    /// The version of the conversation that both speak.
-    pub(crate) protocol: u32,
     pub(crate) routes: routes::Sent,
     /// The time between two beats that it was asked for.
     heartbeat: Duration,
@@ -277,7 +271,7 @@ impl Manager {
             (State::Waiting(_) | State::Doubted(_) | State::Registering(..), _) => {}
             // Not counted as heard, so that it is waited for with the patience that it had.
             (State::Open(open), message)
-                if open.heartbeat > self.usual_heartbeat(node, open.protocol)
+                if open.heartbeat > self.usual_heartbeat(node)
                     && !matches!(message, AgentMessage::Goodbye { .. } | AgentMessage::Pong)
                     && open.heartbeat > self.longest_heartbeat(node) =>
             {
@@ -328,6 +322,13 @@ impl Manager {
             );
             return self.reject(connection, message);
         }
+        if hello.protocol < PROTOCOL {
+            let message = format!(
+                "orch-agent {} is not supported; its containers keep running. Upgrade it to version {}: orchctl upgrade",
+                hello.facts.agent, self.config.version
+            );
+            return self.reject(connection, message);
+        }
         if let Some(older) = self.rival_of(id, connection, hello.run) {
             let until = self.now.mono + PONG_WITHIN;
             // One of the two is there.
@@ -372,8 +373,7 @@ impl Manager {
     fn rival_of(&self, node: NodeId, connection: u64, run: u64) -> Option<u64> {
         let older = *self.sessions.by_node.get(&node).filter(|older| **older != connection)?;
         let session = self.sessions.by_connection.get(&older)?;
-        let answers = matches!(&session.state, State::Open(open) if open.protocol >= PONG_SINCE);
-        (answers && run != session.run).then_some(older)
+        (matches!(session.state, State::Open(_)) && run != session.run).then_some(older)
     }
 
     /// The older agent is there: the newcomer is another machine.
@@ -536,7 +536,7 @@ impl Manager {
         let Some(node) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
             return;
         };
-        let heartbeat = self.heartbeat(node, hello.protocol);
+        let heartbeat = self.heartbeat(node);
         let Some(lead) = &mut self.lead else { return };
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         lead.session += 1;
@@ -557,18 +557,16 @@ impl Manager {
         session.recording =
             self.proposals.any(|purpose| matches!(purpose, Purpose::Facts { node: of } if *of == node));
         session.facts = session.recording.then(|| hello.facts.clone());
-        let protocol = hello.protocol.min(PROTOCOL);
         session.state = State::Open(Box::new(Open {
             fence,
             sent: Sent::default(),
             offered: Some(hello.hash),
             whole: true,
-            protocol,
             routes: routes::Sent::default(),
             heartbeat,
         }));
         lead.routes.greet(node);
-        let message = ManagerMessage::Welcome { protocol, fence, heartbeat, managers };
+        let message = ManagerMessage::Welcome { protocol: PROTOCOL, fence, heartbeat, managers };
         self.act(Action::SendAgent { connection, message });
         self.tell_agent_of_authority(connection, self.is_from_before(hello.fence));
         self.take_reports(connection, hello.reports.clone());
@@ -576,17 +574,16 @@ impl Manager {
     }
 
     /// The time between two beats for a node that is welcomed now.
-    fn heartbeat(&self, node: NodeId, protocol: u32) -> Duration {
-        let (usual, sessions) = (self.usual_heartbeat(node, protocol), to_u32(self.sessions.len()));
+    fn heartbeat(&self, node: NodeId) -> Duration {
+        let (usual, sessions) = (self.usual_heartbeat(node), to_u32(self.sessions.len()));
         if sessions <= MANY_SESSIONS {
             return usual;
         }
         usual.max(self.longest_heartbeat(node).min(HEARTBEAT_PER_SESSION * sessions))
     }
 
-    fn usual_heartbeat(&self, node: NodeId, protocol: u32) -> Duration {
-        let beats = if protocol < model::session::LEASES_SINCE { LEAST_BEATS_OF_OLD } else { LEAST_BEATS };
-        self.config.knobs.agent_heartbeat.min(self.patience_with(node) / beats)
+    fn usual_heartbeat(&self, node: NodeId) -> Duration {
+        self.config.knobs.agent_heartbeat.min(self.patience_with(node) / LEAST_BEATS)
     }
 
     fn patience_with(&self, node: NodeId) -> Duration {

@@ -26,7 +26,6 @@ use model::{
 use crate::{
     Action, Manager,
     access::{Person, roles},
-    exec,
     seen::FEW,
 };
 
@@ -305,13 +304,12 @@ impl Manager {
         let name = self.store.node(node).map(|node| node.facts.hostname.clone()).unwrap_or_default();
         let task = tasks.first().copied().unwrap_or_default();
         let (stream, missing) = match self.agent_of(Some(node)) {
-            Some((connection, open)) if open.protocol >= exec::SINCE => {
+            Some((connection, _)) => {
                 let stream = self.next_id();
                 let message = ManagerMessage::OpenStats { stream, tasks, follow };
                 self.act(Action::SendAgent { connection, message });
                 (Some(stream), None)
             }
-            Some(_) => (None, Some("its agent is too old to say what tasks use".to_owned())),
             None => (None, Some(format!("node \"{name}\" is not connected"))),
         };
         LogSource { stream, task, label: name.clone(), node: name, missing }

@@ -19,11 +19,6 @@ use store::Owner;
 
 use crate::{Manager, admit::not_found, exec::Opening};
 
-/// Since which version of the conversation agents back up volumes.
-const SINCE: u32 = 11;
-/// The same for the steps of a move.
-const MOVES_SINCE: u32 = 13;
-
 fn conflict(message: String) -> ApiError {
     ApiError::new(ErrorCode::Conflict, message)
 }
@@ -103,15 +98,8 @@ impl Manager {
                 self.node_name(home)
             )));
         }
-        let since = if work.task.is_for_managers() { MOVES_SINCE } else { SINCE };
-        match self.agent_of(Some(on)) {
-            Some((_, open)) if open.protocol >= since => {}
-            Some(_) => {
-                return Err(conflict(format!(
-                    "the agent of node \"{node}\" is too old for this: upgrade it"
-                )));
-            }
-            None => return Err(self.not_connected(Some(on), format!("node \"{node}\" is not connected"))),
+        if self.agent_of(Some(on)).is_none() {
+            return Err(self.not_connected(Some(on), format!("node \"{node}\" is not connected")));
         }
         let moving = self.volume(volume).and_then(|volume| volume.spec.moving.as_deref());
         let moving = moving.filter(|moving| moving.is_under_way());
@@ -232,8 +220,7 @@ impl Manager {
             None if !self.users_of(volume).any(|(service, _)| writes(service, volume)) => &has | &used,
             None => used,
         };
-        let is_ready =
-            |node: &NodeId| self.agent_of(Some(*node)).is_some_and(|(_, open)| open.protocol >= SINCE);
+        let is_ready = |node: &NodeId| self.agent_of(Some(*node)).is_some();
         // Every node reaches the repository.
         if work.task == DataTask::List && !nodes.iter().any(is_ready) {
             // It gets the repository's secret: a workstation only if no server can.

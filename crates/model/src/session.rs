@@ -20,19 +20,9 @@ use crate::{
     traffic::ServiceCounts,
 };
 
-/// The newest version of this conversation that the software speaks. Version 2 knows routes,
-/// version 3 asks before it pulls and says what its mesh saw, version 4 knows secrets and configs,
-/// version 5 verifies signatures of images, version 6 hears of the authority, version 7 knows
-/// images that no registry has and asks for certificates of published ports, version 8 answers a
-/// manager that asks whether it is there, version 9 runs commands in tasks, version 10 searches what
-/// is kept of logs, tells how many requests services get, and gives containers a socket of the
-/// managers' Docker API, version 11 backs up and restores volumes, version 12 loads images that people
-/// send, and knows leases, version 13 copies volumes between nodes, version 14 copies files from
-/// containers that have ended.
+/// The version of this protocol; each side refuses a peer with a lower one. Messages only gain
+/// fields, so the number stays the same from 0.3 on.
 pub const PROTOCOL: u32 = 14;
-
-/// The version since which containers with a [lease](ContainerSpec::lease) end in time.
-pub const LEASES_SINCE: u32 = 12;
 
 /// Orders every desired set that a node is ever sent; the agent stores the highest and refuses less. Compared in the
 /// order of the fields; sets of different clusters never compare.
@@ -153,7 +143,7 @@ pub struct RouteChange {
     /// All nodes that were removed lately; `None` = as they were.
     #[serde(default)]
     pub removed: Option<Vec<NodeId>>,
-    /// What sticky cookies are made with; `None` = as it was. Since version 7.
+    /// What sticky cookies are made with; `None` = as it was.
     #[serde(default)]
     pub cookies: Option<Clear>,
     /// All that the node is to answer to authorities that issue certificates; `None` = as it was.
@@ -170,7 +160,7 @@ pub fn set_hash<'a>(set: impl IntoIterator<Item = &'a Assignment>) -> u64 {
     set.into_iter().fold(0u64, |sum, a| {
         let mut hash = crate::hash::Fnv::new();
         hash.write_u64(a.task.0);
-        // As 0.2 counted them: its agents refuse a set of another hash.
+        // Agents refuse a set of another hash, so these numbers must not change.
         hash.write_u64(match a.desired {
             DesiredState::Running => 0,
             DesiredState::Stopped => 1,
@@ -232,7 +222,7 @@ pub struct ImageSource {
 pub enum AgentMessage {
     /// The first message.
     Hello {
-        /// The newest version that the agent speaks.
+        /// The agent's [`PROTOCOL`].
         protocol: u32,
         /// What the node is.
         facts: Facts,
@@ -245,7 +235,7 @@ pub enum AgentMessage {
         /// What it knows of every task that it holds.
         reports: Vec<TaskReport>,
         /// Drawn at every start of the agent, not zero: tells its process from one with a copy of
-        /// its directory. Zero from agents before version 8.
+        /// its directory.
         #[serde(default)]
         run: u64,
         /// The replicas that it is to run, each with a volume that only it may write to. Managers
@@ -259,11 +249,11 @@ pub enum AgentMessage {
         number: u64,
         /// Milliseconds since the engine last answered; `None` = never.
         engine_age_ms: Option<u64>,
-        /// The machine's clock, so that one that is wrong is found; agents up to 0.2 do not say it.
+        /// The machine's clock, so that one that is wrong is found.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         clock: Option<WallTime>,
     },
-    /// Answer to [`ManagerMessage::Ping`]. Since version 8.
+    /// Answer to [`ManagerMessage::Ping`].
     Pong,
     /// Transitions.
     Report(Vec<TaskReport>),
@@ -280,9 +270,9 @@ pub enum AgentMessage {
     },
     /// The node's mesh goes by this table from now on, and by none before it.
     Routed(RouteVersion),
-    /// What the node's mesh saw, as the sender, of replicas that are new or of which it saw any request fail. Since version 3.
+    /// What the node's mesh saw, as the sender, of replicas that are new or of which it saw any request fail.
     Seen(Vec<Seen>),
-    /// Requests that the node's mesh took for services. Since version 10.
+    /// Requests that the node's mesh took for services.
     Counted {
         /// Over how long.
         span: Duration,
@@ -290,21 +280,21 @@ pub enum AgentMessage {
         services: Vec<ServiceCounts>,
     },
     /// May this image be pulled, and with which login? Answered by [`ManagerMessage::PullGranted`], at once or after
-    /// [`ManagerMessage::PullQueued`]; to be followed by [`PullEnded`](Self::PullEnded). Since version 3.
+    /// [`ManagerMessage::PullQueued`]; to be followed by [`PullEnded`](Self::PullEnded).
     PullWish {
         /// The task that it is for.
         pull: TaskId,
         /// The image.
         image: String,
     },
-    /// An image that was to be fetched is there, or will not come and why. Since version 3.
+    /// An image that was to be fetched is there, or will not come and why.
     Fetched {
         /// Which.
         fetch: TaskId,
         /// The outcome.
         outcome: Result<(), String>,
     },
-    /// An image that was to be fetched is tried again: the last try failed. Since version 7.
+    /// An image that was to be fetched is tried again: the last try failed.
     FetchDelayed {
         /// Which.
         fetch: TaskId,
@@ -324,18 +314,18 @@ pub enum AgentMessage {
         /// At most a minute is granted.
         hold: Duration,
     },
-    /// The secrets and configs of a task are needed. Answered by [`ManagerMessage::Files`]. Since version 4.
+    /// The secrets and configs of a task are needed. Answered by [`ManagerMessage::Files`].
     FileWish {
         /// Whose.
         task: TaskId,
     },
     /// The leases of the node's containers are to be renewed. Answered by [`ManagerMessage::LeasesRenewed`] when a majority of the
-    /// managers still has this leader, which counts the node as ready; not at all otherwise. Since version 12.
+    /// managers still has this leader, which counts the node as ready; not at all otherwise.
     RenewLeases {
         /// Counts up; the answer repeats it. Leases last from the time at which this was said.
         number: u64,
     },
-    /// The certificate of a port that this node answers on is needed. Answered by [`ManagerMessage::Certificate`]. Since version 7.
+    /// The certificate of a port that this node answers on is needed. Answered by [`ManagerMessage::Certificate`].
     CertificateWish {
         /// The secret that holds it.
         secret: String,
@@ -348,7 +338,7 @@ pub enum AgentMessage {
 pub enum ManagerMessage {
     /// The session is open.
     Welcome {
-        /// The version that both speak.
+        /// The manager's [`PROTOCOL`].
         protocol: u32,
         /// Sequence 0 of the session: what its sets will be fenced with.
         fence: Fence,
@@ -372,21 +362,21 @@ pub enum ManagerMessage {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         again: Option<Duration>,
     },
-    /// Are you there? Answered by [`AgentMessage::Pong`] at once. Since version 8.
+    /// Are you there? Answered by [`AgentMessage::Pong`] at once.
     Ping,
     /// Answer to a heartbeat.
     HeartbeatAck {
         /// The number answered.
         number: u64,
     },
-    /// Answer to [`AgentMessage::RenewLeases`]. Since version 12.
+    /// Answer to [`AgentMessage::RenewLeases`].
     LeasesRenewed {
         /// The number answered.
         number: u64,
     },
     /// What to run.
     Assign(AssignmentSet),
-    /// How to reach services; only to agents that speak version 2.
+    /// How to reach services.
     Routes(Box<RouteChange>),
     /// The managers changed.
     Managers(Vec<ManagerAddress>),
@@ -408,7 +398,7 @@ pub enum ManagerMessage {
         /// How to log in; `None`: as the node does it itself.
         login: Option<Login>,
         /// A node of the same site that has the image. The node itself: it gets the image from the registry, and others will from it.
-        /// `None`: each pulls for itself, as agents do that do not know this field.
+        /// `None`: each pulls for itself.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         from: Option<ImageSource>,
     },
@@ -417,7 +407,7 @@ pub enum ManagerMessage {
         /// Which.
         pull: TaskId,
     },
-    /// Images that this node is to have soon, in place of those of the last such message. Since version 3.
+    /// Images that this node is to have soon, in place of those of the last such message.
     Fetch(Vec<FetchWish>),
     /// Open a log stream of its own and send what is asked for.
     OpenLogs {
@@ -428,7 +418,7 @@ pub enum ManagerMessage {
         /// What of them.
         options: LogOptions,
     },
-    /// Open a log stream of its own and send what this node keeps of a service's logs. Since version 10.
+    /// Open a log stream of its own and send what this node keeps of a service's logs.
     SearchLogs {
         /// Chosen by the manager; names the stream.
         stream: u64,
@@ -437,7 +427,7 @@ pub enum ManagerMessage {
         /// Which lines. The node is the one that is asked.
         options: LogOptions,
     },
-    /// Open a log stream of its own and send what the containers of these tasks use. Since version 9.
+    /// Open a log stream of its own and send what the containers of these tasks use.
     OpenStats {
         /// Chosen by the manager; names the stream.
         stream: u64,
@@ -446,7 +436,7 @@ pub enum ManagerMessage {
         /// Go on, instead of saying it once.
         follow: bool,
     },
-    /// Open a stream of its own and run a command in the task's container. Since version 9.
+    /// Open a stream of its own and run a command in the task's container.
     OpenExec {
         /// Chosen by the manager; names the stream.
         stream: u64,
@@ -455,21 +445,21 @@ pub enum ManagerMessage {
         /// What.
         exec: Box<Exec>,
     },
-    /// The secrets and configs of a task of this node, or why they do not come. Since version 4.
+    /// The secrets and configs of a task of this node, or why they do not come.
     Files {
         /// Whose.
         task: TaskId,
         /// The answer.
         answer: FileAnswer,
     },
-    /// The certificate of a port that the node answers on, or why it does not come yet. Since version 7.
+    /// The certificate of a port that the node answers on, or why it does not come yet.
     Certificate {
         /// The secret that holds it.
         secret: String,
         /// The answer.
         answer: Result<PortCertificate, String>,
     },
-    /// The cluster's authority, after it has replaced another one. Since version 6.
+    /// The cluster's authority, after it has replaced another one.
     Authority {
         /// Its [`bundle`](crate::cluster::Authority::bundle).
         bundle: String,
@@ -527,7 +517,7 @@ pub struct FetchWish {
     #[serde(default)]
     pub registry: DefaultRegistry,
     /// Paths that the task will mount, and those of its devices: the fetch fails if the node lacks
-    /// one. Older agents ignore them.
+    /// one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub binds: Vec<String>,
 }
@@ -538,7 +528,7 @@ pub struct FetchWish {
 pub struct Usage {
     /// `SERVICE.SLOT`, as the container's labels say it.
     pub label: String,
-    /// The engine's id of the container: during a release a slot has two. Older agents say none.
+    /// The engine's id of the container: during a release a slot has two.
     pub container: String,
     /// Nanoseconds on all cores together, since the container started.
     pub cpu_ns: u64,
@@ -570,17 +560,15 @@ pub struct LogOptions {
     pub since: Option<Duration>,
     /// Lines begin with the engine's time stamp.
     pub timestamps: bool,
-    /// Search what all nodes keep, also of containers that are gone, instead of reading the containers that there are. Managers of 0.2
-    /// and before do not know it and answer with [`LogFrame::Data`].
+    /// Search what all nodes keep, also of containers that are gone, instead of reading the containers that there are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub search: Option<LogSearch>,
-    /// Go on behind the frame of this task that had this cursor. `tail` and `since` then count only
-    /// for agents and managers of 0.2 and before, which do not know cursors. Empty: there was no
-    /// frame yet, so they count; it says that the client knows [`LogFrame::Gap`].
+    /// Go on behind the frame of this task that had this cursor. `tail` and `since` then do not
+    /// count. Empty: there was no frame yet, so they count, and [`LogFrame::Gap`] is still sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
     /// Of a service, also the last lines of the tasks that were replaced and are still on record,
-    /// where their nodes are connected. Managers of 0.2 and before ignore it.
+    /// where their nodes are connected.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
 }

@@ -42,7 +42,7 @@ pub async fn run(session: &Session, home: &Home, keep_data: bool) -> Result<Code
         Some(cluster) => engine.clean(&cluster).await?,
         None => Removed::default(),
     };
-    if home.agent_dir().join("mesh.sock").exists() {
+    if home.agent_dir().join("traffic/mesh.sock").exists() {
         leave(home).await?;
     }
     home.engine().stop().await?;

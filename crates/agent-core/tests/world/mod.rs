@@ -22,7 +22,9 @@ use model::{
     probe::Check,
     registry::DefaultRegistry,
     service::{RestartPolicy, Slot, TemplateVersion},
-    session::{Assignment, AssignmentSet, Fence, ManagerAddress, ManagerMessage, set_hash},
+    session::{
+        AgentMessage, Assignment, AssignmentSet, Fence, ManagerAddress, ManagerMessage, PROTOCOL, set_hash,
+    },
     task::DesiredState,
     time::Instant,
 };
@@ -34,8 +36,8 @@ pub const NODE: NodeId = NodeId(2);
 
 /// The world.
 pub struct World {
-    /// The version of the conversation that its managers speak.
-    pub protocol: u32,
+    /// Its managers grant each pull at once, and the log leaves that exchange out.
+    pub grants_pulls: bool,
     pub agent: Agent,
     pub now: Instant,
     pub engine: Engine,
@@ -70,7 +72,7 @@ impl World {
     pub fn new(seed: u64) -> Self {
         let fence = Fence { cluster: CLUSTER, incarnation: Incarnation(1), term: 1, session: 0, sequence: 0 };
         let mut world = Self {
-            protocol: 1,
+            grants_pulls: true,
             agent: agent(seed, Stored::default(), Instant::ZERO),
             now: Instant::ZERO,
             engine: Engine::default(),
@@ -101,8 +103,17 @@ impl World {
     }
 
     fn drain(&mut self) {
+        let mut wishes = Vec::new();
         while let Some(action) = self.agent.poll_action() {
             match &action {
+                Action::Send { message, .. } if self.grants_pulls => match **message {
+                    AgentMessage::PullWish { pull, .. } => {
+                        wishes.push(pull);
+                        continue;
+                    }
+                    AgentMessage::PullEnded { .. } => continue,
+                    _ => {}
+                },
                 Action::Connect { connection, .. } => self.connection = Some(*connection),
                 Action::Disconnect { .. } => self.connection = None,
                 Action::Engine { op, call } => self.calls.push_back((*op, call.clone())),
@@ -126,6 +137,9 @@ impl World {
                 | Action::Exit => {}
             }
             self.log.push(action);
+        }
+        for pull in wishes {
+            self.say(ManagerMessage::PullGranted { pull, login: None, from: None });
         }
     }
 
@@ -293,7 +307,7 @@ impl World {
     pub fn welcome(&mut self) {
         self.fence = Fence { session: self.fence.session + 1, sequence: 0, ..self.fence };
         self.say(ManagerMessage::Welcome {
-            protocol: self.protocol,
+            protocol: PROTOCOL,
             fence: self.fence,
             heartbeat: Duration::from_secs(1),
             managers: vec![ManagerAddress { id: MemberId(1), address: "m1:1".into() }],

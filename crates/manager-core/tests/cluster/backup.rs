@@ -213,8 +213,7 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
 
 #[test]
 fn the_home_of_a_writer_that_its_node_has_forgotten_is_doubted_whatever_other_nodes_show() {
-    let cases = [(true, true, false), (true, false, false), (false, true, false), (true, true, true)];
-    for (has_copy, is_replaced, is_old) in cases {
+    for (has_copy, is_replaced) in [(true, true), (true, false), (false, true)] {
         let (mut world, other) = volume_moves::world(97);
         if has_copy {
             world.agents.get_mut(&other).expect("known").volumes = vec!["data".into()];
@@ -229,12 +228,10 @@ fn the_home_of_a_writer_that_its_node_has_forgotten_is_doubted_whatever_other_no
             world.admin(Request::ScaleServices(vec![("db".into(), 0)]));
             world.until("its end", |world| world.agents.values().all(|agent| agent.held.is_empty()));
         }
-        // Its silence says nothing.
-        world.agents.values_mut().filter(|_| is_old).for_each(|agent| agent.protocol = 6);
         let member = bring_back(&mut world, &made);
         world.run_for(Duration::from_secs(15));
         let home = world.store(member).cluster().expect("known").settings.volume_homes.get("data").copied();
-        assert_eq!(home == Some(model::cluster::UNKNOWN_HOME), is_replaced && !is_old);
+        assert_eq!(home == Some(model::cluster::UNKNOWN_HOME), is_replaced);
     }
 }
 

@@ -7,7 +7,9 @@ use model::{
     freeze::{FreezeSpec, Window},
     id::MemberId,
     identity::{Identity, JoinRole},
+    node::NodeState,
     request::{ApiError, ErrorCode, Request, Response},
+    session::AgentMessage,
     time::ClusterTime,
 };
 
@@ -70,6 +72,26 @@ fn daemons_of_0_2_cannot_join() {
         let refusal = world.insist(identity, Request::Join(join)).expect_err("unsupported");
         assert!(refusal.message.contains("0.2.0 is not supported; install version"), "{refusal}");
     }
+}
+
+#[test]
+fn an_agent_of_0_2_is_refused_and_its_node_says_why() {
+    let mut world = World::new(47);
+    let node = world.join_node();
+    world.create("web", 1);
+    world.until("a replica", |world| running(world) == 1);
+    // As an earlier manager recorded it.
+    world.agents.get_mut(&node).expect("an agent").version = "0.2.0";
+    world.say(node, AgentMessage::Facts(world.agents[&node].facts()));
+    world.run_for(Duration::from_secs(1));
+
+    world.agents.get_mut(&node).expect("an agent").protocol = 6;
+    world.hang_up(node);
+    world.until("the refusal", |world| world.agents[&node].refused);
+    world.until("the node is down", |world| world.store(ONE).nodes().all(|it| it.state == NodeState::Down));
+    assert_eq!(running(&world), 1, "its container is not touched");
+    let why = control::explain(world.store(ONE), &node.to_string()).join("\n");
+    assert!(why.contains("version 0.2.0, which the managers refuse; upgrade it: orchctl upgrade"), "{why}");
 }
 
 #[test]
