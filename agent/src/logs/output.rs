@@ -94,7 +94,7 @@ impl<'a> Output<'a> {
     /// Sends lines that were kept of the attempt. `is_cut`: there may have been more before them.
     pub async fn kept(&mut self, lines: &[Line], is_cut: bool) {
         let first = lines.first().and_then(|line| split_stamp(&line.text).0);
-        // Where a position is looked for, its absence tells. Older clients cannot read the frame.
+        // Where a position is looked for, its absence tells. Only a client that resumes gets the frame.
         if is_cut && first >= self.since && self.skipped.last().is_none() && self.options.after.is_some() {
             drop(self.frames.send(LogFrame::Gap).await);
         }

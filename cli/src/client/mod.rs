@@ -441,9 +441,6 @@ fn silent() -> tonic::Status {
     tonic::Status::deadline_exceeded("it does not answer")
 }
 
-/// What managers up to 0.2 say of a request that came later.
-const UNKNOWN_REQUEST: &str = "the message cannot be read: unknown variant";
-
 /// Sorts an answer by what can be done about it.
 fn read_reply(reply: CallReply) -> Attempt {
     let malformed =
@@ -470,14 +467,7 @@ fn read_status(status: tonic::Status) -> Attempt {
         tonic::Code::ResourceExhausted | tonic::Code::OutOfRange => ErrorCode::Exhausted,
         _ => return Attempt::Failed(status),
     };
-    let message = match status.message() {
-        said if said.starts_with(UNKNOWN_REQUEST) => {
-            "the managers are older than this orchctl and do not know this request: upgrade them, or use the \
-             orchctl of their version"
-        }
-        said => said,
-    };
-    Attempt::Refused(ApiError::new(code, message))
+    Attempt::Refused(ApiError::new(code, status.message()))
 }
 
 /// The manager answered something that does not belong to the question.
@@ -507,14 +497,5 @@ mod tests {
         assert!(matches!(outcome_of(None), Attempt::Refused(_)));
         let reply = Reply { response: Response::Nodes(Vec::new()), index: 1, stale: false };
         assert!(matches!(outcome_of(Some(Outcome::Reply(codec::encode(&reply)))), Attempt::Answered(_)));
-    }
-
-    #[test]
-    fn an_older_manager_that_does_not_know_a_request_is_said_to_be_older() {
-        let said = format!("{UNKNOWN_REQUEST} `list`, expected one of `create-service`");
-        let Attempt::Refused(error) = read_status(tonic::Status::invalid_argument(said)) else {
-            panic!("no other manager knows it")
-        };
-        assert!(error.message.contains("older than this orchctl"), "{error}");
     }
 }

@@ -122,10 +122,7 @@ async fn send(
 
 fn refusal(status: StatusCode, bytes: &[u8]) -> Result<ApiError, Failure> {
     let refusal: Refusal = serde_json::from_slice(bytes).map_err(|_| {
-        // Managers of 0.2 know no such path.
-        Failure::error(format!(
-            "the manager answered {status}: it has no such API yet; upgrade the managers first"
-        ))
+        Failure::error(format!("the manager returned {status} without a description of the error"))
     })?;
     Ok(ApiError { problems: refusal.problems, ..ApiError::new(refusal.code, refusal.detail) })
 }

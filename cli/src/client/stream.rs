@@ -14,7 +14,7 @@ use model::{
     event::{Event, Revision},
     exec::Frame,
     id::RequestId,
-    request::{ApiError, ErrorCode, ExecPlace, LogSource, Reply, Request, Response},
+    request::{ExecPlace, LogSource, Reply, Request, Response},
     session::LogFrame,
 };
 use proto::{
@@ -256,14 +256,7 @@ pub(super) async fn open_exec(
     let first = ExecPiece { item: Some(exec_piece::Item::Call(call)) };
     let _ = sender.send(first).await;
     let asked = tonic::Request::from_parts(metadata, extensions, ReceiverStream::new(pieces));
-    let too_old = |status: tonic::Status| match status.code() {
-        tonic::Code::Unimplemented => {
-            let message = "this manager is too old to run commands in tasks: upgrade the managers";
-            Attempt::Refused(ApiError::new(ErrorCode::Conflict, message))
-        }
-        _ => read_status(status),
-    };
-    let mut stream = stub.exec(asked).await.map_err(too_old)?.into_inner();
+    let mut stream = stub.exec(asked).await.map_err(read_status)?.into_inner();
     let first = stream.message().await.map_err(read_status)?;
     let Some(exec_reply::Item::Place(reply)) = first.and_then(|reply| reply.item) else {
         return Err(Attempt::Failed(tonic::Status::unavailable("the manager closed the stream")));

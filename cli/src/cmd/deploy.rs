@@ -5,13 +5,11 @@
 //! follows it.
 
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use model::{
-    id::NodeId,
     identity::Identity,
     registry::names_contents,
     request::{ErrorCode, Request, ServiceView},
@@ -23,7 +21,7 @@ use model::{
 };
 
 use super::{
-    Session, freeze, logs,
+    Session, logs,
     scale::warn_of_skipped,
     service::{keeps_migrations, warn_of_way_back},
 };
@@ -105,7 +103,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
                 // Another one may have come since.
                 let number = TemplateVersion(service.template.0 + 1);
                 output::note(format!("{}: release {} begins: {image}", service.spec.name, number.0));
-                if args.at_next_window && is_held(&client, &now).await? {
+                if args.at_next_window && is_held(&now) {
                     return Ok(finished(session, &args.flags, &now.service, "frozen"));
                 }
                 return follow(
@@ -141,17 +139,10 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
 }
 
 /// Whether a freeze holds some of its replicas back.
-async fn is_held(client: &Client, view: &ServiceView) -> Result<bool, Failure> {
+fn is_held(view: &ServiceView) -> bool {
     let behind = |task: &&Task| task.is_active() && !view.service.is_current(task.template);
     let mut behind = view.tasks.iter().filter(behind).filter_map(|task| task.node);
-    if view.wanted.is_some() {
-        let frozen = |id| view.nodes.iter().any(|node| node.id == id && node.frozen);
-        return Ok(behind.any(frozen));
-    }
-    // Managers of before do not say it with the service.
-    let open = freeze::views(client).await?.into_iter().filter(|freeze| freeze.open_until.is_some());
-    let frozen: BTreeSet<NodeId> = open.flat_map(|freeze| freeze.nodes).map(|(id, _)| id).collect();
-    Ok(behind.any(|node| frozen.contains(&node)))
+    behind.any(|id| view.nodes.iter().any(|node| node.id == id && node.frozen))
 }
 
 /// The newest release has this image: says so, or follows it.
@@ -194,9 +185,7 @@ async fn stay(
                 return Err(Failure::new(Code::CONFLICT, message));
             }
             output::note(format!("{name}: release {number} with this image is under way"));
-            if *at_next_window
-                && is_held(client, &wait::view(client, service.id.to_string()).await?.0).await?
-            {
+            if *at_next_window && is_held(&wait::view(client, service.id.to_string()).await?.0) {
                 return Ok(finished(session, flags, service, "frozen"));
             }
             follow(session, client, (service, service.template), (None, false), index, flags).await
@@ -416,7 +405,7 @@ async fn status(session: &Session, service: String) -> Result<Code, Failure> {
     let (view, _) = wait::view(&client, service).await?;
     let service = &view.service;
     let newest = service.release(service.template);
-    let frozen = service.is_rolling() && is_held(&client, &view).await?;
+    let frozen = service.is_rolling() && is_held(&view);
     let document = serde_json::json!({
         "id": service.id, "name": service.spec.name, "release": newest, "rollout": service.rollout,
         "frozen": frozen,

@@ -145,8 +145,7 @@ fn flags(flags: &JobFlags, has_condition: bool, spec: &mut ServiceSpec, problems
         *keep = problems.take("--keep", value::duration(text)).or(*keep);
     }
     spec.job = Some(policy);
-    // Managers do this for every job, but not those of 0.2. And a cron that is set again as it was
-    // must be no change.
+    // Stored crons have this, and one that is set again as it was must be no change.
     spec.template.container.healthcheck.get_or_insert_with(Healthcheck::off);
     let restart = &mut spec.template.restart;
     // A service's own default would never let a job end. Who asks for it is refused, and told why.

@@ -172,9 +172,9 @@ pub async fn services(
         for target in targets.iter_mut() {
             let (view, at) = get(client, target).await?;
             seen = seen.min(at);
-            refresh_nodes(client, &mut nodes, &view).await?;
+            refresh_nodes(&mut nodes, &view);
             if view.service.spec.mode == Mode::Global {
-                target.expected.global_tasks = wanted_tasks(client, &view).await?;
+                target.expected.global_tasks = view.wanted.unwrap_or_default();
             }
             let Judgement { verdict, lines: more } = converge::judge(&view, &target.expected, &nodes);
             steady = steady.max(watched.until(&view, &target.expected, Instant::now()));
@@ -293,7 +293,7 @@ pub async fn job(
         |event| concerns(event, &ids),
         async || {
             let (view, seen) = get(client, &target).await?;
-            refresh_nodes(client, &mut nodes, &view).await?;
+            refresh_nodes(&mut nodes, &view);
             show(client, progress, &converge::job(&view, &nodes));
             if speaks && view.tasks.iter().any(|task| task.observed.attempt > 0) {
                 progress.retire();
@@ -343,8 +343,7 @@ fn volumes_of_removed_nodes(view: &ServiceView) -> impl Iterator<Item = &str> {
         node.is_some_and(|node| view.nodes.iter().all(|known| known.id != node))
     };
     let mut waiting = view.tasks.iter().filter(|task| task.is_active() && task.node.is_none());
-    // Managers that do not say how many tasks are wanted name no nodes either.
-    let waits = view.wanted.is_some() && waiting.any(was_on_removed);
+    let waits = waiting.any(was_on_removed);
     let container = &view.service.spec.template.container;
     container.volumes().filter(move |volume| waits && container.writes_volume(volume))
 }
@@ -403,7 +402,7 @@ pub async fn removal(
                     Ok((view, at)) => {
                         seen = seen.min(at);
                         left += 1;
-                        refresh_nodes(client, &mut nodes, &view).await?;
+                        refresh_nodes(&mut nodes, &view);
                         lines.extend(converge::judge(&emptied(view), &Expected::default(), &nodes).lines);
                     }
                     Err(failure) if failure.api == Some(ErrorCode::NotFound) => {}
@@ -681,34 +680,11 @@ fn emptied(mut view: ServiceView) -> ServiceView {
     view
 }
 
-async fn wanted_tasks(client: &Client, view: &ServiceView) -> Result<u32, Failure> {
-    if let Some(wanted) = view.wanted {
-        return Ok(wanted);
+/// Adds the names and states of the view's nodes.
+pub fn refresh_nodes(nodes: &mut Nodes, view: &ServiceView) {
+    for node in &view.nodes {
+        nodes.insert(node.id, (node.name.clone(), node.state == NodeState::Down || node.engine_lost));
     }
-    let id = view.service.id;
-    let rows: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
-    Ok(rows.iter().find(|row| row.service.id == id).map_or(0, |row| row.wanted))
-}
-
-/// Takes the nodes from the view. Managers of before do not say them there: then they are read again, since states matter where
-/// a task is to go.
-///
-/// # Errors
-/// Those of the call.
-pub async fn refresh_nodes(client: &Client, nodes: &mut Nodes, view: &ServiceView) -> Result<(), Failure> {
-    if view.wanted.is_some() {
-        for node in &view.nodes {
-            nodes.insert(node.id, (node.name.clone(), node.state == NodeState::Down || node.engine_lost));
-        }
-        return Ok(());
-    }
-    let known = view.tasks.iter().filter_map(|task| task.node).all(|node| nodes.contains_key(&node));
-    let leaving = view.tasks.iter().any(|task| task.may_have_container() && !task.desired.has_container());
-    if known && !leaving {
-        return Ok(());
-    }
-    *nodes = self::nodes(client).await?;
-    Ok(())
 }
 
 /// The names of all services.

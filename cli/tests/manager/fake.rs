@@ -274,7 +274,6 @@ impl Control for Fake {
         Ok(tonic::Response::new(Box::pin(first.chain(news))))
     }
 
-    /// As managers of 0.2 answer.
     async fn exec(
         &self,
         _request: tonic::Request<tonic::Streaming<ExecPiece>>,

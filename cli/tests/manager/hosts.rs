@@ -395,7 +395,7 @@ async fn no_manager_is_restarted_when_another_one_fails_during_its_upload() {
 #[tokio::test]
 async fn an_upgrade_waits_for_a_backup_and_looks_at_the_node_again() {
     let site = Site::new();
-    let arms = "*restic*) [ -e backed-up ] || echo yes; : >backed-up ;;";
+    let arms = "*memfd*) [ -e backed-up ] || echo yes; : >backed-up ;;";
     host(&site, &format!("*uname*) echo node={} ;; {arms}", NodeId(1)));
     let backed_up = site.dir.path().join("backed-up");
     let script = move |request: &Request, _| match request {

@@ -670,13 +670,6 @@ async fn logs_print_what_they_can_and_name_the_node_that_is_away() {
 }
 
 #[tokio::test]
-async fn a_manager_that_is_too_old_for_commands_in_tasks_is_named_as_the_reason() {
-    let site = Site::new();
-    let manager = site.manager(Vec::new(), |request, _| unexpected(request)).await;
-    site.run(&manager, "exec ispyb.1 -- true").await.check(5, &["too old", "upgrade"]);
-}
-
-#[tokio::test]
 async fn logs_end_in_time_and_name_the_node_that_fell_silent() {
     let frames = vec![(0, LogFrame::End(None)), (1, line("hello\n"))];
     let site = Site::new();
@@ -716,7 +709,7 @@ async fn following_logs_picks_up_tasks_that_start_later_until_the_service_is_rem
     assert_eq!(orchctl.end().await.code, Some(0));
 }
 
-/// Output as an agent of 0.2 sends it.
+/// Output without a cursor, as of a log that is not followed.
 fn line(text: &'static str) -> LogFrame {
     LogFrame::Data { stderr: false, bytes: text.as_bytes().into(), cursor: None }
 }
@@ -755,13 +748,8 @@ async fn a_follower_goes_on_at_its_cursor_or_says_that_lines_may_be_missing() {
     let ended = site.run(&manager, "logs --follow ispyb").await;
     assert_eq!(ended.err.matches("interrupted, trying again").count(), 1, "{}", ended.err);
 
-    let manager = with_streams(&site, 1, vec![line("one\n"), broken.clone()]).await;
-    site.run(&manager, "logs ispyb").await.check(1, &["one", "none of the logs was read to its end"]);
-
     let manager = with_streams(&site, 1, vec![line("one\n"), broken]).await;
-    let ended = site.run(&manager, "logs --follow ispyb").await;
-    assert!(ended.err.contains("lines of ispyb.1 may be missing here"), "{}", ended.err);
-    assert!(ended.err.contains("after Some(\"\")"), "{}", ended.err);
+    site.run(&manager, "logs ispyb").await.check(1, &["one", "none of the logs was read to its end"]);
 }
 
 #[tokio::test]

@@ -99,7 +99,7 @@ pub enum MeshFrame {
         version: String,
         /// Its process.
         pid: u32,
-        /// Differs when its build or its settings do; empty from 0.2.
+        /// Differs when its build or its settings do.
         #[serde(default)]
         fingerprint: String,
     },

@@ -338,7 +338,7 @@ pub struct Whoami {
     pub life: Option<Duration>,
     /// The wall clock of the manager that answers.
     pub clock: crate::time::WallTime,
-    /// All that it may do, but for what programs of 0.2 do not know.
+    /// What it may do, except for the verbs in `newer_rights`.
     pub rights: Vec<Right>,
     /// The rest of it, by the verbs' words.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

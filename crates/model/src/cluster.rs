@@ -102,7 +102,7 @@ impl ClusterSettings {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Ownership {
-    /// Nobody has said: as versions up to 0.2 had it, nothing is asked. [`ClusterSettings`] of clients that know nothing of it leave it as it is.
+    /// Nobody has said: as versions up to 0.2 had it, nothing is asked. [`ClusterSettings`] with this value keep the current one.
     #[default]
     Undeclared,
     /// Nothing is asked.

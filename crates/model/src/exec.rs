@@ -30,7 +30,7 @@ pub const FORWARD_CONNECTIONS: usize = 128;
 /// is one too many.
 pub const FORWARD_STREAMS: usize = 2 * FORWARD_CONNECTIONS;
 /// Stands in place of a port, before the id of another stream whose client is gone. yamux does not
-/// tell that once a stream has sent its end. An older agent refuses it like any other port.
+/// tell that once a stream has sent its end.
 pub const FORWARD_RESET: u16 = 0;
 /// What may lie unread of them at each end; yamux wants 256 KiB for each.
 pub const FORWARD_WINDOW: usize = FORWARD_STREAMS * (256 << 10);

@@ -153,7 +153,7 @@ impl IngressPort {
         let (Some(one), Some(two)) = (&self.http, &other.http) else { return true };
         let hosts = one.hosts == two.hosts || one.hosts.iter().any(|host| two.hosts.contains(host));
         let differ = match (&one.tls, &two.tls) {
-            // As 0.2 judged it: managers of both versions apply the same entries.
+            // As 0.2 judged it: its log entries must still apply in the same way.
             (Some(one), Some(two)) if one.secret.is_empty() && two.secret.is_empty() => one != two,
             // Each host has a certificate of its own.
             (one, two) => one.is_some() != two.is_some(),
@@ -360,8 +360,7 @@ impl PortTls {
     }
 }
 
-/// Programs of 0.2 know the two paths only, and cannot read what lacks them: they get empty ones, which name no file, so that they never
-/// take the port for one without TLS.
+/// The two paths are part of the stored format and of its hash, even when they are empty.
 impl Serialize for PortTls {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let says_files = self.secret.is_empty() || !serializer.is_human_readable();

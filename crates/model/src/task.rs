@@ -128,8 +128,8 @@ pub const STOPPED_FROM_OUTSIDE: &str = "; stopped from outside, by hand or with 
 pub const FOUND_ENDED: &str = " (often: its machine or engine went down)";
 
 impl Exit {
-    /// Whether the end says nothing of the container's program. Told by the message: managers of
-    /// 0.2 would drop a field.
+    /// Whether the end says nothing of the container's program. Stored exits record that only in
+    /// their message.
     pub fn is_from_outside(&self) -> bool {
         self.message.ends_with(STOPPED_FROM_OUTSIDE) || self.message.ends_with(FOUND_ENDED)
     }

@@ -48,7 +48,7 @@ struct Reading {
     tries: u32,
     /// Streams in a row that have brought a problem and no line.
     failures: u32,
-    /// That of the last frame; empty where an agent of 0.2 gave none.
+    /// That of the last frame.
     cursor: Option<String>,
     /// Where there is no cursor, lines are wanted from then on; `None`: all.
     since: Option<Instant>,
@@ -121,7 +121,7 @@ impl Follower {
                     let reading = self.tasks.entry(task).or_default();
                     match frame {
                         LogFrame::Data { ref bytes, ref cursor, .. } if !bytes.is_empty() => {
-                            reading.cursor = Some(cursor.clone().unwrap_or_default());
+                            reading.cursor.clone_from(cursor);
                             (reading.since, reading.failures) = (Some(Instant::now()), 0);
                             return Ok(Some((task, reading.node, frame)));
                         }
@@ -196,9 +196,6 @@ impl Follower {
         let reading = self.tasks.entry(task).or_default();
         let since = reading.since.map(|since| since.elapsed());
         let after = Some(reading.cursor.clone().unwrap_or_default());
-        if reading.cursor.take_if(|cursor| cursor.is_empty()).is_some() {
-            self.warn(task, "its agent is too old to go on at the same line");
-        }
         let options = LogOptions { tail: None, since, after, ..self.options.clone() };
         match self.caller.logs(task.to_string(), options).await {
             Ok((sources, frames)) => self.take((&sources, frames)),

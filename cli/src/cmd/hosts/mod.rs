@@ -45,12 +45,11 @@ const LATE_HEARTBEATS: Duration = Duration::from_secs(5);
 /// host's log, and a login where a host lets no connection be shared.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 /// Prints something while the agent backs up or restores: the managers keep no note of a backup
-/// that runs. `$1` is [`AT_WORK`]; of older agents only restic tells. Where systemd does not name
+/// that runs. `$1` is [`AT_WORK`]. Where systemd does not name
 /// the agent, any process may be it.
 const BACKS_UP: &str = r#"
 agent=$(systemctl show --property MainPID --value orch-agent) || agent='[0-9]*'
-if ls -l /proc/$agent/fd 2>/dev/null | grep -q "/memfd:$1 " ||
-  grep -qs "^[0-9]* (restic) . $agent " /proc/[0-9]*/stat; then echo yes; fi"#;
+if ls -l /proc/$agent/fd 2>/dev/null | grep -q "/memfd:$1 "; then echo yes; fi"#;
 
 /// What came of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

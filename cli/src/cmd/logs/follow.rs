@@ -170,7 +170,7 @@ struct Reading {
     /// It may have a container that is newer than its stream.
     is_outdated: bool,
     has_lines: bool,
-    /// That of the last frame. Agents and managers of 0.2 give none.
+    /// That of the last frame.
     cursor: Option<String>,
     /// Where there is no cursor, lines are wanted from then on; `None`: all.
     since: Option<Instant>,
@@ -382,12 +382,8 @@ impl<'a> Follower<'a> {
             reading.since = Some(Instant::now());
         }
         // Behind a cursor even a line that was begun goes on.
-        let is_exact = reading.cursor.is_some() || !reading.has_lines;
-        if !(is_broken && is_exact) {
+        if !is_broken {
             self.printer.end(of.task);
-        }
-        if is_broken && !is_exact {
-            self.warn_of_gap(of, "the connection broke");
         }
     }
 

@@ -37,7 +37,6 @@ use crate::{
 /// They were refused, or none of them can be read.
 pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     let options = options(&logs);
-    let is_filtered = options.search.as_ref().is_some_and(|search| *search != LogSearch::default());
     let client = session.client()?;
     // A search is followed by the nodes.
     let subject = if logs.follow && options.search.is_none() {
@@ -78,10 +77,7 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     let printing = async {
         match subject {
             Some(subject) => follow::follow(&client, subject, options, Some(stream), printer).await,
-            None => {
-                once(stream, printer, (is_filtered, logs.follow), client.deadline().filter(|_| !logs.follow))
-                    .await
-            }
+            None => once(stream, printer, logs.follow, client.deadline().filter(|_| !logs.follow)).await,
         }
     };
     let over = wait::sleep_until(client.deadline().filter(|_| logs.follow));
@@ -126,7 +122,7 @@ fn name_missing(plan: &[LogSource]) {
 async fn once(
     mut stream: LogStream,
     mut printer: Printer,
-    (is_filtered, is_followed): (bool, bool),
+    is_followed: bool,
     deadline: Option<Instant>,
 ) -> Result<Code, Failure> {
     printer.add(&stream.plan);
@@ -151,9 +147,6 @@ async fn once(
         };
         let Some(source) = stream.plan.get(item.source) else { continue };
         match item.frame {
-            LogFrame::Data { .. } if is_filtered => {
-                return Err(Failure::error("this manager is too old to search logs"));
-            }
             LogFrame::Data { stderr, bytes, .. } => printer.data(source, stderr, &bytes),
             LogFrame::Found { of, stderr, bytes } => printer.found(&source.node, &of, stderr, &bytes),
             LogFrame::Reached(_) | LogFrame::Gap => {}

@@ -37,7 +37,7 @@ struct Kind {
 async fn kinds(client: &Client) -> Result<Vec<Kind>, Failure> {
     let answer = client.rest(Method::GET, "/v1", None).await?.1;
     serde_json::from_value(answer["kinds"].clone())
-        .map_err(|_| Failure::error("the managers do not tell the kinds of objects; upgrade them first"))
+        .map_err(|_| Failure::error("the manager returned an invalid list of object kinds"))
 }
 
 /// The kind that people call so: one or several, or what Docker and Kubernetes call it.

@@ -101,7 +101,7 @@ pub async fn inspect_all(session: &Session, services: &[String], spec: bool) -> 
             let now = age::now();
             let (mut nodes, mut texts) = (wait::converge::Nodes::new(), Vec::new());
             for view in &views {
-                wait::refresh_nodes(&client, &mut nodes, view).await?;
+                wait::refresh_nodes(&mut nodes, view);
                 texts.push(inspect::service(view, &nodes, now, client.is_bearer()));
             }
             print(texts.join("\n\n"));

@@ -491,7 +491,7 @@ async fn ask_ahead(client: &Client, going: &[Service]) -> Result<Vec<ServiceId>,
                 let message = format!("service {}: {failure}\nno service was changed", service.spec.name);
                 return Err(Failure { message, problems: Vec::new(), ..failure });
             }
-            // Older managers cannot tell.
+            // The rollback itself reports any other failure.
             Ok(_) | Err(_) => {}
         }
     }

@@ -189,8 +189,8 @@ fn running(spec: &ServiceSpec) -> Option<u32> {
 /// The most that run at a time while it is updated: what comes before the old one goes, and the hook.
 pub(super) fn at_most(spec: &ServiceSpec) -> Option<u64> {
     let replicas = running(spec)?;
-    // Also where a volume makes it stop first all the same: 0.2 counted so, and managers of two
-    // versions have to judge one entry alike.
+    // Also where a volume makes it stop first all the same: 0.2 counted so, and its log entries
+    // must still apply in the same way.
     let is_declared = spec.update.order == UpdateOrder::StartFirst && spec.template.container.lease.is_none();
     let first = if spec.job.is_none() && (is_declared || spec.order().start_first) {
         spec.update.parallelism.min(replicas)

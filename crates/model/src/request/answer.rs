@@ -67,7 +67,7 @@ pub struct Waiting {
     pub why: String,
     /// Since when.
     pub since: ClusterTime,
-    /// A manager's disk keeps all changes from being made. Older managers leave it out.
+    /// A manager's disk keeps all changes from being made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stops_changes: bool,
 }
@@ -149,10 +149,10 @@ pub struct ServiceView {
     pub service: Service,
     /// Its tasks, ended ones included.
     pub tasks: Vec<Task>,
-    /// The nodes of these tasks; managers of before do not say them.
+    /// The nodes of these tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<TaskNode>,
-    /// Tasks wanted; managers of before do not say it.
+    /// Tasks wanted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted: Option<u32>,
 }
@@ -309,7 +309,7 @@ pub struct EndpointsView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Preview {
-    /// Whether it would change anything at all; managers of before do not say it.
+    /// Whether it would change anything at all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<bool>,
     /// Of a service: the replicas that are replaced, in the order in which that happens.
@@ -410,7 +410,7 @@ pub enum Response {
         member: Option<MemberId>,
         /// All members.
         managers: Vec<crate::session::ManagerAddress>,
-        /// Where the addresses of networks come from, for an agent to compare with its machine's; managers of before do not say it.
+        /// Where the addresses of networks come from, for an agent to compare with its machine's.
         #[serde(default)]
         pool: Option<crate::network::AddressPool>,
     },

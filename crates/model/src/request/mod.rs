@@ -85,7 +85,7 @@ pub struct NodeChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub despite_freeze: Option<String>,
     /// It is drained, or its labels change, only if other nodes have room for the replicas that
-    /// would leave it, and no two services come to one volume or port. Managers of 0.2 do not look.
+    /// would leave it, and no two services come to one volume or port.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub if_room: bool,
 }
@@ -526,7 +526,6 @@ impl Request {
     }
 
     /// Whether its effect can be told beforehand: what declares, rolls back or removes an object.
-    /// Managers of 0.2 tell that of declarations of services alone.
     pub fn can_be_previewed(&self) -> bool {
         matches!(
             self,
@@ -640,7 +639,7 @@ pub struct JoinRequest {
     /// For a manager: where it is reached.
     pub address: String,
     /// It listens there while it joins, and tells whoever connects its
-    /// [`fingerprint`](Self::fingerprint); programs of 0.2 do not.
+    /// [`fingerprint`](Self::fingerprint).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub listens: bool,
     /// SHA-256 of the request's key, in hex: the manager that leads verifies the request and notes it.
