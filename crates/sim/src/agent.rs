@@ -91,9 +91,9 @@ impl NodeHost {
             os: "linux".into(),
             arch: "x86_64".into(),
             kernel: "6.1".into(),
-            agent: "sim".into(),
-            files: crate::versions::keeps_files(self.version),
-            standby: crate::versions::keeps_files(self.version),
+            agent: self.version.into(),
+            files: true,
+            standby: true,
             devices: crate::workload::DEVICES.map(str::to_owned).into(),
             ..Facts::default()
         };

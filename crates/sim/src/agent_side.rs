@@ -267,8 +267,7 @@ impl World {
             return;
         }
         match frame {
-            Frame::ToManager(mut message) => {
-                self.as_offered(node, manager, &mut message);
+            Frame::ToManager(message) => {
                 let at = self.queue.now();
                 self.trace.line(at, || format!("m{manager} hears n{node}: {}", said(&message)));
                 let is_hello = matches!(*message, AgentMessage::Hello { .. });
@@ -290,7 +289,6 @@ impl World {
         let (local, manager) = (open.local, open.manager);
         let at = self.queue.now();
         self.trace.line(at, || format!("n{node} hears m{manager}: {}", told(&message)));
-        self.check_protocol(node, manager, &message);
         if matches!(message, ManagerMessage::Welcome { .. } | ManagerMessage::Assign(_)) {
             let told = &mut self.nodes[node].told;
             told.push_back(message.clone());
@@ -393,7 +391,7 @@ impl World {
         self.trace.fault(at, || format!("n{node} agent starts"));
         let managers = self.managers.iter().map(|host| host.address.clone()).collect();
         let seed = self.rng.any();
-        self.nodes[node].version = self.upgraded(self.nodes[node].version);
+        self.nodes[node].version = self.agent_version(node);
         let now = self.nodes[node].clock.read(at).mono;
         self.nodes[node].start(self.cluster, managers, seed, now);
         self.check_remembered_fence(node);

@@ -422,10 +422,6 @@ fn outcome_of(ask: Ask, result: &Result<Reply, ApiError>) -> Outcome {
             (ErrorCode::NotFound, Ask::Read) => Outcome::Saw(Seen::Absent),
             (ErrorCode::NotFound, _) => Outcome::Missing,
             (ErrorCode::AlreadyExists, _) => Outcome::Exists,
-            // Says something of the managers and nothing of the service.
-            (ErrorCode::Conflict, _) if error.message.contains("until all managers are upgraded") => {
-                Outcome::Unknown
-            }
             // Says something of another service's release.
             (ErrorCode::Conflict, _) if error.message.contains("is needed again if") => Outcome::Unknown,
             (ErrorCode::Conflict, _) => Outcome::Conflict,

@@ -276,6 +276,12 @@ impl World {
         }
     }
 
+    /// Stops a manager and starts it again a moment later.
+    pub(crate) fn restart_manager(&mut self, manager: usize) {
+        let details = Details { lasts: 200 * MS, number: 0, leap: 0, container: None };
+        self.inject(Fault::CrashManager(manager), details);
+    }
+
     /// Where there are databases, more nodes are lost.
     fn lost_node(&mut self) -> Option<Fault> {
         let rng = &mut self.faults.special_rng;
@@ -568,6 +574,7 @@ impl World {
         self.phase = Phase::Calm(now);
         self.clients.working = false;
         self.faults.healed_at = Some(now);
+        self.stop_older_agents();
         self.end_faults();
     }
 

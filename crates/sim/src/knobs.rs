@@ -15,6 +15,8 @@ const REPLICAS: u32 = 5;
 
 /// A storm that crons live through lasts so many seconds longer.
 const MINUTES: u64 = 85;
+/// Seconds of faults in addition where the managers are upgraded, so that nodes stay outdated for a while.
+const UPGRADE: u64 = 15;
 
 /// See [`Knobs::turns`].
 pub(crate) const TURN: Time = 2 * MS;
@@ -62,7 +64,7 @@ pub struct Knobs {
     pub manager: manager_core::Knobs,
     /// How long a silent node is waited for.
     pub patience: Patience,
-    /// Managers and nodes begin with an older version of the software, and some are upgraded whenever they start again.
+    /// Managers and nodes begin with the previous release, and are [upgraded](crate::versions).
     pub mixed: bool,
     /// What of its schedule is left out.
     pub skip: Skip,
@@ -200,8 +202,8 @@ impl Knobs {
             errors: false,
             outage: false,
             brief_returns: rough && seed % 48 == 7,
-            global_releases: !mixed && matches!(seed % 24, 14 | 15),
-            zones: !mixed && matches!(seed % 96, 15 | 39 | 57 | 81),
+            global_releases: matches!(seed % 24, 14 | 15),
+            zones: matches!(seed % 96, 15 | 39 | 57 | 81),
             mixed,
             // Where nothing else happens to nodes, floors are watched.
             drains: if profile == FaultProfile::Calm && upkeep.permille(500) { 400 } else { 0 },
@@ -213,7 +215,7 @@ impl Knobs {
             nodes: rng.range(2, 6) as usize,
             operators: rng.range(1, 4) as usize,
             profile,
-            fault_secs: rng.range(15, 35) + if jobs { MINUTES } else { 0 },
+            fault_secs: rng.range(15, 35) + if jobs { MINUTES } else { 0 } + if mixed { UPGRADE } else { 0 },
             converge_secs: 120,
             fault_every_ms: rng.range(300, 3_000),
             think_ms: if rng.permille(150) || lone_leaders > 0 {
@@ -239,21 +241,19 @@ impl Knobs {
             silent_registry: SimRng::new(seed, "registry knobs").permille(300),
             probes: SimRng::new(seed, "probe knobs").permille(350),
             standby: SimRng::new(seed, "standby knobs").permille(250),
-            balance: !mixed && SimRng::new(seed, "balance knobs").permille(150),
-            devices: !mixed && SimRng::new(seed, "device knobs").permille(250),
-            leases: !mixed && SimRng::new(seed, "lease knobs").permille(250),
+            balance: SimRng::new(seed, "balance knobs").permille(150),
+            devices: SimRng::new(seed, "device knobs").permille(250),
+            leases: SimRng::new(seed, "lease knobs").permille(250),
             releases,
             tokens,
-            // Neither while a program is there that knows nothing of them.
-            exchanges: releases && !mixed && SimRng::new(seed, "exchange knobs").permille(500),
-            // Nor in calm worlds: whoever was left behind is away for a while.
-            rotations: rough && !mixed && SimRng::new(seed, "rotation knobs").permille(200),
-            logins: !mixed && SimRng::new(seed, "login knobs").permille(150),
+            exchanges: releases && SimRng::new(seed, "exchange knobs").permille(500),
+            // Not in calm worlds: whoever was left behind is away for a while.
+            rotations: rough && SimRng::new(seed, "rotation knobs").permille(200),
+            logins: SimRng::new(seed, "login knobs").permille(150),
             jobs,
             guests: SimRng::new(seed, "guest knobs").permille(200),
             policies,
-            // Nobody has any while a program is there that knows nothing of them.
-            secrets: !mixed && SimRng::new(seed, "secret knobs").permille(350),
+            secrets: SimRng::new(seed, "secret knobs").permille(350),
             traffic_ms: {
                 let mut traffic = SimRng::new(seed, "traffic knobs");
                 traffic.permille(250).then(|| *traffic.pick(&[40, 80, 150]).expect("not empty"))

@@ -395,7 +395,7 @@ impl World {
         self.trace.fault(at, || format!("m{manager} starts"));
         let seed = self.rng.any();
         let now = self.manager_now(manager);
-        self.managers[manager].version = self.upgraded(self.managers[manager].version);
+        self.managers[manager].version = self.manager_version();
         let (knobs, segment) = (self.knobs.manager.clone(), self.knobs.segment_bytes);
         match self.managers[manager].start(self.cluster, &knobs, segment, seed, now) {
             Ok(()) => {

@@ -398,7 +398,10 @@ impl World {
         match self.phase {
             Phase::Setup => self.setup_probe(),
             Phase::Storm if now >= self.faults.until => self.heal(),
-            Phase::Storm => self.look(),
+            Phase::Storm => {
+                self.upgrade_next_manager();
+                self.look();
+            }
             Phase::Calm(since) => {
                 self.look();
                 self.calm_probe(since, now);

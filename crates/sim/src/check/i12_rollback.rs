@@ -24,7 +24,7 @@ impl World {
             return;
         }
         // Of older questions not every state is kept.
-        if invoked + RECENT < self.now() || error.message.contains("until all managers are upgraded") {
+        if invoked + RECENT < self.now() {
             return;
         }
         self.checks.count("refused rollbacks judged");

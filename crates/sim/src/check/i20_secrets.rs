@@ -113,8 +113,7 @@ impl World {
         if self.checks.frontier().is_some_and(logins) {
             self.checks.count("worlds with registry logins");
         }
-        let upgraded = |store: &Store| store.members().all(|member| member.version == crate::versions::USUAL);
-        if self.checks.frontier().is_some_and(|store| upgraded(store) && store.is_in_clear()) {
+        if self.checks.frontier().is_some_and(Store::is_in_clear) {
             let text = "a login or the authority's key was never sealed".to_owned();
             self.violate("I20", text, Vec::new());
         }

@@ -31,6 +31,7 @@ mod i24_audit;
 mod i25_devices;
 mod i26_leases;
 mod i27_rows;
+mod i28_outdated;
 mod jobs;
 mod releases;
 mod rotation;
@@ -237,6 +238,7 @@ impl World {
             self.check_readiness(before, store);
             self.check_nodes_down(before, store);
             self.check_placements(before, store);
+            self.check_outdated(before, store);
             self.follow_moves(before, store);
         }
         self.check_floors(store);

@@ -116,10 +116,9 @@ impl World {
         }
     }
 
-    /// What is missing for all replicas to be used by all ingress nodes; `None`: nothing. Programs of before know no routes.
+    /// What is missing for all replicas to be used by all ingress nodes; `None`: nothing.
     pub(crate) fn not_in_rotation(&self) -> Option<(String, Vec<String>)> {
-        let store =
-            self.checks.frontier().filter(|_| self.knobs.traffic_ms.is_some() && !self.knobs.mixed)?;
+        let store = self.checks.frontier().filter(|_| self.knobs.traffic_ms.is_some())?;
         for (number, host) in self.nodes.iter().enumerate() {
             let ingress = store.node(host.node).is_some_and(routes::is_ingress);
             for service in store.services().filter(|service| ingress && !service.spec.ports.is_empty()) {
