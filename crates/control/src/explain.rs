@@ -182,7 +182,7 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
 /// only.
 fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
     let nodes = store.node_count();
-    let wanted = |node| global::wants(&service.spec.template, node, false);
+    let wanted = |node| global::is_open(store, service, node);
     let runs = || store.tasks_of_service(service.id).any(Task::is_active) || store.nodes().any(wanted);
     if service.spec.mode != Mode::Global
         || service.job.as_ref().is_some_and(JobStatus::is_over)
@@ -583,6 +583,7 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
             let state = task.map_or_else(
                 || match frozen_behind(store, service)
                     .or_else(|| frozen_sentence(store, hook::node(store, service)?))
+                    .or_else(|| upgrade::awaited_by_hook(store, service).map(outdated_node))
                     .or_else(|| {
                         Some(format!("the restore of volume {}", loads::replaced_under(store, service)?))
                     }) {
@@ -710,8 +711,11 @@ fn awaited_upgrade(store: &Store, service: &Service) -> Option<String> {
     let is_behind = |task: &&Task| task.is_active() && !store.is_current(task);
     let mut behind = store.replicas_of_service(service.id).filter(is_behind).peekable();
     behind.peek().filter(|_| store.nodes().any(|node| store.has_outdated_agent(node)))?;
-    let node = behind.find_map(|task| upgrade::awaited_node(store, service, task.slot))?;
-    Some(format!("node {}, whose agent is outdated: `orchctl upgrade`", node.facts.hostname))
+    behind.find_map(|task| upgrade::awaited_node(store, service, task.slot)).map(outdated_node)
+}
+
+fn outdated_node(node: &Node) -> String {
+    format!("node {}, whose agent is outdated: `orchctl upgrade`", node.facts.hostname)
 }
 
 /// The paused node that has all replicas which are still to be replaced, or the first of several.

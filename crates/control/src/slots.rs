@@ -54,7 +54,7 @@ pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
         (Mode::Global, Slot::Node(id)) => pass.store.node(id).is_some_and(|node| {
             let has_task = || pass.store.tasks_of_slot(service.id, slot).any(|task| task.is_active());
             let template = &service.spec.template;
-            global::wants(template, node, false) || (global::wants(template, node, true) && has_task())
+            global::is_open(pass.store, service, node) || (global::wants(template, node, true) && has_task())
         }),
         (Mode::Replicated(_), Slot::Node(_)) | (Mode::Global, Slot::Replica(_)) => false,
     }

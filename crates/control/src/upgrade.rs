@@ -8,10 +8,10 @@
 //!   asks nothing new of the agent. It is placed when no other node can take the slot, even if the
 //!   service has a newer spec by then.
 //! - A rollout stops no replica whose successor could only go to such a node. It waits for the
-//!   upgrade as for the end of a freeze.
+//!   upgrade as for the end of a freeze, and so does its pre-deploy hook.
 
 use model::{
-    node::{Node, NodeState},
+    node::{Availability, Node, NodeState},
     service::{Service, Slot},
     task::Task,
 };
@@ -45,4 +45,25 @@ pub(crate) fn awaited_node<'a>(store: &'a Store, service: &Service, slot: Slot) 
         (Slot::Replica(_), Home::Open { .. }) => store.nodes().find(is_awaited),
         (Slot::Replica(_), Home::Unclear { .. } | Home::Apart { .. }) => None,
     }
+}
+
+/// The outdated node that a pre-deploy hook waits for, because the hook itself or the successor of
+/// a replica has no other node. Otherwise the hook would time out, or old replicas would serve on a
+/// migrated database until the upgrade.
+pub(crate) fn awaited_by_hook<'a>(store: &'a Store, service: &Service) -> Option<&'a Node> {
+    store.nodes().find(|node| store.has_outdated_agent(node))?;
+    let template = &service.spec.template;
+    let is_alternative = |node: &Node| {
+        let is_open = node.state == NodeState::Ready && node.spec.availability == Availability::Active;
+        is_open && !store.has_outdated_agent(node) && template.placement.admits(node)
+    };
+    let has_alternative = store.nodes().any(is_alternative);
+    let can_move = |slot: Slot| {
+        let is_free = || matches!(home::of(store, service, template, slot), Home::Open { .. });
+        has_alternative && matches!(slot, Slot::Replica(_)) && is_free()
+    };
+    let replicas =
+        store.replicas_of_service(service.id).filter(|task| task.is_active() && task.node.is_some());
+    let slots = replicas.map(|task| task.slot).chain([Slot::HOOK]);
+    slots.filter(|slot| !can_move(*slot)).find_map(|slot| awaited_node(store, service, slot))
 }

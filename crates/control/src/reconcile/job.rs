@@ -221,8 +221,8 @@ fn left_out(store: &Store, service: &Service, slots: &[(Slot, SlotTasks<'_>)]) -
     let more = names.split_off(names.len().min(NAMED_NODES));
     match (names.join(", "), more.len()) {
         (names, _) if names.is_empty() => names,
-        (names, 0) => format!("left out, as down, paused or drained: {names}"),
-        (names, more) => format!("left out, as down, paused or drained: {names} and {more} more"),
+        (names, 0) => format!("left out, as down, paused, drained or outdated: {names}"),
+        (names, more) => format!("left out, as down, paused, drained or outdated: {names} and {more} more"),
     }
 }
 
@@ -277,8 +277,7 @@ fn runs(tasks: &SlotTasks<'_>) -> bool {
 fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) {
     // One that waits has no node yet, only its slot has.
     if let (None, Slot::Node(id)) = (task.node, task.slot)
-        && let Some(node) =
-            pass.store.node(id).filter(|node| !global::wants(&service.spec.template, node, false))
+        && let Some(node) = pass.store.node(id).filter(|node| !global::is_open(pass.store, service, node))
     {
         let at = node.since + SILENCE;
         if node.state == NodeState::Ready || at <= pass.now {

@@ -63,7 +63,9 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
     if settled && !remaining {
         let frozen = standings.iter().filter_map(|standing| standing.frozen).max();
         let until = frozen.or_else(|| after_failover(store, service, now));
-        return match (until.or_else(|| after_upgrade(rollout, standings, now)), rollout.holding()) {
+        let awaits_upgrade = standings.iter().any(|standing| standing.awaits_upgrade);
+        return match (until.or_else(|| awaits_upgrade.then(|| upgrade_wait(rollout, now))), rollout.holding())
+        {
             (Some(until), _) => thaw(service, rollout, standings.len(), until),
             (None, Some(_)) => hold(store, service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
@@ -112,9 +114,8 @@ fn after_failover(store: &Store, service: &Service, now: ClusterTime) -> Option<
 }
 
 /// Until when a rollout waits for agents to be upgraded. The wait is renewed, and shortened at its end.
-fn after_upgrade(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Option<ClusterTime> {
-    let known = rollout.counts_from.filter(|until| *until > now);
-    standings.iter().any(|standing| standing.awaits_upgrade).then(|| known.unwrap_or(now + UPGRADE_WAIT))
+pub(super) fn upgrade_wait(rollout: &Rollout, now: ClusterTime) -> ClusterTime {
+    rollout.counts_from.filter(|until| *until > now).unwrap_or(now + UPGRADE_WAIT)
 }
 
 /// Whether no replica has been healthy with the release: all are on nodes that are paused or on

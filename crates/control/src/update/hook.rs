@@ -25,7 +25,7 @@ use crate::{
     order,
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
-    slots, stack,
+    slots, stack, upgrade,
     words::{node_name, with_cause},
 };
 
@@ -147,7 +147,9 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         }));
     }
     let has_not_begun = live.is_none_or(|task| task.node.is_none());
-    if has_not_begun && let Some(until) = frozen(pass, service, rollout) {
+    let upgraded =
+        || upgrade::awaited_by_hook(store, service).map(|_| cursor::upgrade_wait(rollout, pass.now));
+    if has_not_begun && let Some(until) = frozen(pass, service, rollout).or_else(upgraded) {
         let noted = noted_as_waiting(store, service, rollout);
         return noted.or_else(|| Some(cursor::thaw(service, rollout, slots, until)));
     }
