@@ -8,6 +8,7 @@
 //! Not here: what an outdated node may run, which `control` decides.
 
 use model::{
+    access::UserChange,
     cluster::Member,
     exec::Work,
     identity::{Identity, JoinRole},
@@ -64,9 +65,15 @@ impl Manager {
     /// Checks the version of a manager or agent that joins.
     ///
     /// # Errors
-    /// Invalid: the release is unsupported.
+    /// Invalid: the release is unsupported, or a manager is older than all others. That manager would
+    /// pause all changes, and no node would count as outdated.
     pub(crate) fn check_joiner_version(&self, join: &JoinRequest) -> Result<(), ApiError> {
-        if !version::is_unsupported(&join.facts.agent) {
+        let is_older_manager = join.role == JoinRole::Manager
+            && self
+                .store
+                .managers_version()
+                .is_some_and(|managers| managers.is_newer_than(&join.facts.agent));
+        if !version::is_unsupported(&join.facts.agent) && !is_older_manager {
             return Ok(());
         }
         let program = match join.role {
@@ -81,7 +88,10 @@ impl Manager {
     }
 
     fn member_of_other_version(&self) -> Option<&Member> {
-        self.store.members().find(|member| !member.is_unheard() && member.version != self.config.version)
+        let own = &self.config.version;
+        self.store
+            .members()
+            .find(|member| !member.is_unheard() && !version::is_same_release(&member.version, own))
     }
 }
 
@@ -108,6 +118,8 @@ fn pauses_during_upgrade(ask: &Ask) -> bool {
         | Request::RemoveDeployToken(_)
         | Request::RemoveUser(_)
         | Request::Backup(_) => false,
+        // A user of a directory who is only removed comes back at the next login.
+        Request::UpdateUser { change, .. } => *change != UserChange { disabled: Some(true), ..UserChange::default() },
         Request::Exec { exec, .. } => match &exec.work {
             Work::Data(data) => !matches!(data.task, DataTask::List | DataTask::Inspect | DataTask::Backup),
             _ => false,

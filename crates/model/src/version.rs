@@ -1,7 +1,7 @@
 //! Which versions of the daemons work together.
 //!
 //! Versions are compared by major and minor number. A patch release changes no message and no stored
-//! format, so an agent that lacks only a patch is not outdated.
+//! format, so a daemon that lacks only a patch pauses nothing and is not outdated.
 
 /// The oldest release that may run in the same cluster as this one.
 pub const OLDEST_SUPPORTED: MinorVersion = MinorVersion { major: 0, minor: 3 };
@@ -31,6 +31,11 @@ impl std::fmt::Display for MinorVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}.{}", self.major, self.minor)
     }
+}
+
+/// Whether two versions differ by their patch number at most.
+pub fn is_same_release(one: &str, other: &str) -> bool {
+    one == other || MinorVersion::parse(one).is_some_and(|one| Some(one) == MinorVersion::parse(other))
 }
 
 /// Whether a daemon of this version is too old to run in the same cluster as this release.

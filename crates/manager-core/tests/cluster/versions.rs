@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use model::{
+    access::UserChange,
     cluster::{Object, ObjectKind},
     freeze::{FreezeSpec, Window},
     id::MemberId,
@@ -59,6 +60,39 @@ fn the_cluster_keeps_running_while_the_managers_versions_differ() {
     world.hang_up(first);
     world.until("the replicas are replaced", |world| world.agents[&second].running() == 2);
     world.admin(Request::RemoveNode { node: first.to_string(), force: true });
+}
+
+#[test]
+fn a_user_can_be_disabled_but_not_enabled_while_changes_are_paused() {
+    let mut world = World::with_older_manager(48);
+    let mut code = |disabled| {
+        let change = UserChange { disabled: Some(disabled), ..UserChange::default() };
+        ask_once(&mut world, Request::UpdateUser { user: "ann".into(), change })
+            .expect_err("no such user")
+            .code
+    };
+    assert_eq!([code(true), code(false)], [ErrorCode::NotFound, ErrorCode::Unavailable]);
+}
+
+#[test]
+fn a_patch_release_pauses_nothing() {
+    let mut world = World::of_three(49);
+    for (member, version) in [(ONE, "0.4.0"), (TWO, "0.4.1"), (THREE, "0.4.2")] {
+        restart_and_report(&mut world, member, version);
+    }
+    ask_once(&mut world, Request::CreateService(spec("web", 1).into())).expect("accepted");
+}
+
+#[test]
+fn a_manager_of_an_earlier_release_cannot_join_an_upgraded_cluster() {
+    let mut world = World::new(50);
+    restart_and_report(&mut world, ONE, "0.4.0");
+    let (identity, Request::Join(mut join)) = world.join_request(JoinRole::Manager, "old", "manager-2:7443")
+    else {
+        panic!("a join request")
+    };
+    join.facts.agent = "0.3.0".into();
+    assert_eq!(world.insist(identity, Request::Join(join)).expect_err("too old").code, ErrorCode::Invalid);
 }
 
 #[test]
