@@ -21,8 +21,6 @@ use crate::{
 const LIMIT: Duration = Duration::from_secs(9);
 /// Nagios reads so much of a line.
 const MAX_LINE: usize = 1000;
-/// How managers that do not know [`Waiting::stops_changes`] say it.
-const OLD_STOP: &str = "its disk does not answer: changes wait";
 
 /// As plug-ins say it by their exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -238,7 +236,7 @@ impl Overview {
 impl Problem {
     fn state(&self) -> State {
         // A leader that can commit nothing is no better than none.
-        let stops_changes = self.reasons.iter().any(|it| it.stops_changes || it.why.starts_with(OLD_STOP));
+        let stops_changes = self.reasons.iter().any(|reason| reason.stops_changes);
         if self.level == "down" || stops_changes { State::Critical } else { State::Warning }
     }
 
@@ -320,8 +318,6 @@ mod tests {
         assert_eq!(report("its disk does not answer: it does not lead", false).state, State::Warning);
         let line = report("in any words", true).line();
         assert!(line.starts_with("ORCH CRITICAL - m1: in any words"), "{line}");
-        let of_older_manager = report("its disk does not answer: changes wait for it", false);
-        assert_eq!(of_older_manager.state, State::Critical);
     }
 
     #[test]

@@ -63,8 +63,7 @@ pub enum Work {
         /// Absolute.
         path: String,
     },
-    /// The same from the task's container that ended last, whether or not another runs. Agents know
-    /// it since version 14 of their conversation.
+    /// The same from the task's container that ended last, whether or not another runs.
     ReadPrevious {
         /// Absolute.
         path: String,
@@ -85,7 +84,7 @@ pub enum Work {
     /// and on standard error how far it is.
     Data(Box<DataWork>),
     /// Load an archive of images on the node that is named in place of a task. The agent says how much of it came in earlier attempts
-    /// ([`Frame::Has`]), and the client sends the rest. Agents know it since version 12 of their conversation.
+    /// ([`Frame::Has`]), and the client sends the rest.
     Load(Upload),
 }
 

@@ -1,8 +1,8 @@
 //! Data that earlier releases stored, and how the current release reads it.
 //!
 //! Logs, snapshots, backups and agents' directories of every release stay readable. A field that was
-//! added since needs only its default; everything that needs more is here. The module is in `model`
-//! because the codec, the state machine and the agent all use it.
+//! added since needs only its default; the formats and names that need more are here. The module is in
+//! `model` because the codec, the state machine and the agent all use it.
 //!
 //! Nothing here may change: a log must lead to the same state under every version.
 

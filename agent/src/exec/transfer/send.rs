@@ -64,7 +64,7 @@ struct Sent {
     stamp: Option<(u64, i64, i64)>,
     blocks: Vec<u128>,
     /// A write sets the time of change when it begins, and the file grows for as long as it takes.
-    /// 0 in the index of an older agent.
+    /// 0 in an index that was stored without it.
     #[serde(default)]
     size: u64,
 }

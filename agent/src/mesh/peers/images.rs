@@ -23,7 +23,7 @@ pub const ALPN: &[u8] = b"images/1";
 /// Connects an agent with that of a node that has an image. `directory`: the agent's.
 ///
 /// # Errors
-/// The node cannot be reached, or is too old.
+/// The node cannot be reached.
 pub async fn dial(directory: &Path, source: &ImageSource) -> Result<TlsStream<TcpStream>> {
     let identity = load(&directory.join(FILE))?;
     let credentials = CertReloader::new(identity.credentials()?);
