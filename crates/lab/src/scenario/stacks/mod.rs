@@ -19,8 +19,6 @@ use crate::raw_engine::Raw;
 const NODES: usize = 2;
 /// What a stack may take more than the engine itself for the same containers, one after the other.
 const OVERHEAD: f64 = 1.2;
-/// The same with programs that are not optimised, whose own work shows on a slow machine.
-const DEBUG_OVERHEAD: f64 = 2.0;
 /// For a whole stack to be as it was.
 const RECOVERY: Duration = Duration::from_secs(120);
 /// Each stack publishes another port.
@@ -80,7 +78,6 @@ const EVENTS: [Event<Stage>; 10] = [
 
 struct Stage {
     cluster: Cluster,
-    overhead: f64,
 }
 
 /// Has every stack live its life and prints how long its steps took.
@@ -90,7 +87,7 @@ struct Stage {
 pub fn run(options: &Options) -> Result<ExitCode> {
     let cluster = Cluster::start(Plan { release: !options.choice.debug, ..Plan::lab(1, NODES) })?;
     cluster.load_mimic()?;
-    let stage = Stage { cluster, overhead: if options.choice.debug { DEBUG_OVERHEAD } else { OVERHEAD } };
+    let stage = Stage { cluster };
     let missed = play(&EVENTS, &options.choice, |event| {
         let figures = (event.act)(&stage).with_context(|| stage.cluster.ctl().say(&["ps"]).all())?;
         Ok(Cost { sent: String::new(), lost: Vec::new(), count: 0, figures })
@@ -114,7 +111,7 @@ impl Stage {
         let up_figure = Figure::new(&format!("{containers} containers up after"), up);
         // The others wait for one another, for jobs or for a JVM, which no engine does.
         let is_large = containers >= 12;
-        let up_figure = if is_large { up_figure.within(floor.mul_f64(self.overhead)) } else { up_figure };
+        let up_figure = if is_large { up_figure.within(floor.mul_f64(OVERHEAD)) } else { up_figure };
 
         ensure!(stack.diff((releases.first, MIMIC_1))?.code == 0, "something differs already");
         ensure!(stack.diff((releases.second, MIMIC_1))?.code == 1, "a new release does not differ");
