@@ -15,6 +15,7 @@
 //!
 //! [`trust`], the security model tried from outside: who may ask what, attacks, and values that must lie nowhere.
 //! [`client`], the control API without a process a call.
+//! [`fixture`], data that earlier releases stored.
 //!
 //! [`Pebble`](pebble::Pebble), an authority that issues certificates by ACME. [`certificate`], those that nobody should take. [`mesh`], a mesh process without its agent. [`Proxy`](proxy::Proxy), [`Shim`](shim::Shim), [`SmallDisk`](small_disk::SmallDisk)
 //! and [`Names`](names::Names) hurt a link, a clock, a disk and a name server.
@@ -33,6 +34,7 @@ pub mod debian;
 pub mod directory;
 pub mod engine;
 pub mod files;
+pub mod fixture;
 pub mod history;
 pub mod hosts;
 pub mod http;

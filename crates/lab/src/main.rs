@@ -9,6 +9,7 @@ mod cargo;
 mod chaos;
 mod counts;
 mod demo;
+mod fixture;
 mod fuzz;
 mod hollow;
 mod package;
@@ -65,6 +66,8 @@ enum Command {
     Sbom(sbom::Options),
     /// Makes packages for Debian and for systems with RPM, and an archive
     Package(package::Options),
+    /// Saves what this release stores, with every kind of object, as test data for later releases
+    Fixture,
 }
 
 fn main() -> ExitCode {
@@ -83,6 +86,7 @@ fn main() -> ExitCode {
         Command::Advisories => advisories::run(),
         Command::Sbom(options) => sbom::run(&options),
         Command::Package(options) => package::run(&options),
+        Command::Fixture => fixture::run(),
     };
     done.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
