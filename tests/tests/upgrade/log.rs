@@ -1,10 +1,6 @@
-//! What earlier releases left on disk is read by this one: a manager's whole data directory of each, kept as an archive.
-//!
-//! The archives hold an authority's key, made for this purpose and used nowhere. Files are sparse when unpacked; the
-//! reserve for a full disk, 64 MiB of nothing, is left out.
+//! The managers' logs and snapshots, read with the daemon's own libraries.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -12,26 +8,26 @@ use manager_core::{Recovered, SnapshotBlob};
 use model::time::WallTime;
 use tests::binaries::Binaries;
 use tests::cluster::ctl::Said;
-use tests::cluster::{Cluster, PATIENCE, Plan};
-use tests::command::{finish, run};
+use tests::command::finish;
+use tests::fixture;
 use wal::{FileDisk, Options, Wal};
 
-/// One archive a release.
-const RELEASES: [&str; 2] = ["manager-0.1.0", "manager-0.2.0"];
+use super::RELEASES;
+
+/// Releases from before `cargo xtask fixture`: one manager's data directory each.
+const EARLY_RELEASES: [&str; 2] = ["manager-0.1.0.tar.gz", "manager-0.2.0.tar.gz"];
 /// The log of another manager of the cluster of `manager-0.2.0`, whose snapshot is of before anything was declared.
-const WHOLE_LOG: &str = "log-0.2.0";
+const WHOLE_LOG: &str = "log-0.2.0.tar.gz";
 /// Enough for a snapshot and some entries behind it, by the lowest setting that a manager takes.
 const SERVICES: usize = 60;
-const SNAPSHOT_ENTRIES: u64 = 100;
+/// Any time after the archives were written.
+const NOW: WallTime = WallTime(1_900_000_000_000_000);
 
-fn archive(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(format!("{release}.tar.gz"))
-}
-
-fn unpack(release: &str) -> tempfile::TempDir {
+/// Unpacks an archive, given by its path in the data directory.
+fn unpack(archive: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");
-    run(Command::new("tar").args(["-xzSf"]).arg(archive(release)).arg("-C").arg(dir.path()))
-        .expect("unpacked");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(archive);
+    fixture::unpack(&archive, dir.path()).expect("unpacked");
     dir
 }
 
@@ -74,8 +70,8 @@ fn recovered(raft: &Path) -> Recovered {
 }
 
 #[test]
-fn data_directory_of_every_release_is_read_whole() {
-    for release in RELEASES {
+fn data_directories_of_0_1_and_0_2_are_read_whole() {
+    for release in EARLY_RELEASES {
         let dir = unpack(release);
         let check = manager(&["check"], dir.path());
         assert!(check.code == 0 && check.out.contains("The log is intact"), "{release}: {}", check.all());
@@ -83,8 +79,7 @@ fn data_directory_of_every_release_is_read_whole() {
         let found = recovered(&dir.path().join("raft"));
         assert!(found.snapshot.is_some(), "{release}: a snapshot was taken");
         assert!(!found.entries.is_empty(), "{release}: entries behind the snapshot");
-        let now = WallTime(1_900_000_000_000_000);
-        let state = manager_core::recover(&found, "m1:7420", now).expect("every entry is understood").state;
+        let state = manager_core::recover(&found, "m1:7420", NOW).expect("every entry is understood").state;
         let services = || state.services().filter(|service| service.spec.name.starts_with("service-"));
         let mut names: Vec<&str> = services().map(|service| service.spec.name.as_str()).collect();
         names.sort_unstable();
@@ -103,11 +98,54 @@ fn data_directory_of_every_release_is_read_whole() {
     }
 }
 
-/// Managers are upgraded one after the other, and each has its own newest snapshot: what 0.2 had applied when it took one, others
-/// apply anew. Where that gives something else they would halt, and the audit's chain would fork.
 #[test]
-fn entries_of_0_2_give_the_state_that_0_2_made_of_them() {
-    let (snapshot, whole) = (unpack(RELEASES[1]), unpack(WHOLE_LOG));
+fn replaying_the_log_of_0_2_gives_the_state_in_its_snapshot() {
+    assert_replay_matches_snapshot(EARLY_RELEASES[1], WHOLE_LOG);
+}
+
+#[test]
+fn replaying_the_log_of_a_fixture_gives_the_state_in_its_snapshot() {
+    for release in RELEASES {
+        let [snapshot, whole] =
+            [fixture::MANAGER, fixture::WHOLE_LOG].map(|name| format!("{release}/{name}"));
+        assert_replay_matches_snapshot(&snapshot, &whole);
+    }
+}
+
+#[test]
+fn snapshot_of_a_fixture_keeps_the_records_that_no_command_prints() {
+    for release in RELEASES {
+        let dir = unpack(&format!("{release}/{}", fixture::MANAGER));
+        let check = manager(&["check"], dir.path());
+        assert!(check.code == 0 && check.out.contains("The log is intact"), "{release}: {}", check.all());
+        let mut found = recovered(&dir.path().join("raft"));
+        let taken_at = found.snapshot.as_ref().expect("a snapshot").index;
+        let later = found.entries.iter().filter(|entry| entry.index > taken_at).count();
+        assert!(later >= 5, "{release}: only {later} entries follow the snapshot");
+
+        found.entries.retain(|entry| entry.index <= taken_at);
+        let state = manager_core::recover(&found, "m1:7420", NOW).expect("a readable snapshot").state;
+        let cluster = state.cluster().expect("a cluster");
+        let approved = cluster.judged.iter().filter(|it| it.approved).map(|it| it.name.as_str());
+        assert_eq!(approved.collect::<Vec<_>>(), ["m2", "m3"], "{release}");
+        let [session] = &cluster.sessions[..] else { panic!("{release}: {:?}", cluster.sessions) };
+        assert!(session.issuer == "gitlab" && session.token.is_some(), "{release}: {session:?}");
+        let [owner] = &cluster.former_owners[..] else { panic!("{release}: {:?}", cluster.former_owners) };
+        assert_eq!((owner.name.as_str(), owner.labels["app"].as_str()), ("retired", "mx"), "{release}");
+        let external = state.external(fixture::MANAGER_ADDRESS).expect("an address that a service needs");
+        assert_eq!(external.problem, "", "{release}");
+        let node = state.node_by_name("h1").expect("a node").id;
+        assert_eq!(cluster.settings.volume_homes.get("db"), Some(&node), "{release}");
+        assert_eq!(cluster.authority.former.len(), 1, "{release}");
+        assert_eq!(state.removed_nodes().count(), 1, "{release}");
+    }
+}
+
+/// Each manager has its own newest snapshot, so after an upgrade some managers replay entries that
+/// others have in a snapshot of the old version. If the results differed, the managers would halt
+/// and the audit's hash chain would fork.
+fn assert_replay_matches_snapshot(with_snapshot: &str, with_whole_log: &str) {
+    let (snapshot, whole) = (unpack(with_snapshot), unpack(with_whole_log));
     let mut snapshot = recovered(&snapshot.path().join("raft"));
     let mut whole = recovered(&whole.path().join("raft"));
     let taken_at = |found: &Recovered| found.snapshot.as_ref().expect("it has one").index;
@@ -115,10 +153,8 @@ fn entries_of_0_2_give_the_state_that_0_2_made_of_them() {
     assert!(taken_at(&whole) + 50 < taken);
     snapshot.entries.retain(|entry| entry.index <= taken);
     whole.entries.retain(|entry| entry.index <= taken);
-    let state = |found| {
-        let now = WallTime(1_900_000_000_000_000);
-        manager_core::recover(found, "m1:7420", now).expect("every entry is understood").state
-    };
+    let state =
+        |found| manager_core::recover(found, "m1:7420", NOW).expect("every entry is understood").state;
     let (made, applied) = (state(&snapshot), state(&whole));
     assert_eq!(made.applied(), applied.applied());
     for (one, other) in made.services().zip(applied.services()) {
@@ -128,33 +164,4 @@ fn entries_of_0_2_give_the_state_that_0_2_made_of_them() {
         assert_eq!(one, other);
     }
     assert_eq!(made.hash(), applied.hash());
-}
-
-/// Writes the archive of this release; run by hand before it, when it stores something new.
-#[test]
-#[ignore = "writes test data"]
-fn write_data_directory() {
-    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let manager = cluster.manager(0);
-    manager.stop().expect("it ends");
-    let settings = manager.dir().join("manager.toml");
-    let text = fs::read_to_string(&settings).unwrap_or_default();
-    fs::write(&settings, format!("{text}[snapshot]\nentries = {SNAPSHOT_ENTRIES}\n")).expect("written");
-    manager.start().expect("starts");
-    cluster.ask("an answer", PATIENCE, || cluster.ctl().ok(&["status"]).ok()).expect("it serves");
-    for number in 0..SERVICES {
-        let name = format!("service-{number:02}");
-        let args =
-            ["service", "create", "--name", &name, "--replicas", "0", "--label", "team=mx", "--detach"];
-        cluster.ctl().ok(&[&args[..], &["orch/mimic:1"]].concat()).expect("created");
-        let update = ["service", "update", "--label-add", "changed=yes", "--detach", &name];
-        cluster.ctl().ok(&update).expect("updated");
-    }
-    manager.stop().expect("it ends");
-    let release = format!("manager-{}", env!("CARGO_PKG_VERSION"));
-    let into = archive(&release);
-    fs::create_dir_all(into.parent().expect("a directory")).expect("made");
-    let mut tar = Command::new("tar");
-    tar.args(["-czSf"]).arg(into).args(["--exclude=reserve", "-C"]).arg(manager.dir()).arg(".");
-    run(&mut tar).expect("packed");
 }
