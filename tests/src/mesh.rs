@@ -133,9 +133,7 @@ impl Agent {
     /// # Errors
     /// Nobody listens within `limit`.
     pub fn connect(directory: &Path, limit: Duration) -> Result<Self> {
-        // Releases up to 0.2 had it in the agent's directory itself.
-        let sockets = ["traffic/mesh.sock", "mesh.sock"].map(|name| directory.join(name));
-        let connect = || sockets.iter().find_map(|socket| UnixStream::connect(socket).ok());
+        let connect = || UnixStream::connect(directory.join("traffic/mesh.sock")).ok();
         let stream = wait::until("the control socket", limit, connect)?;
         stream.set_read_timeout(Some(limit))?;
         Ok(Self { stream, configured: 0 })

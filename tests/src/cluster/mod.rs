@@ -180,9 +180,7 @@ impl Node {
 
     /// The process that carries its traffic outlives its agent by design.
     fn kill_traffic(&self) {
-        // Releases up to 0.2 had the socket in the agent's directory itself.
-        let sockets = ["traffic/mesh.sock", "mesh.sock"].map(|name| self.agent.dir().join(name));
-        let Some(socket) = sockets.iter().find_map(|path| UnixStream::connect(path).ok()) else { return };
+        let Ok(socket) = UnixStream::connect(self.agent.dir().join("traffic/mesh.sock")) else { return };
         if let Ok(peer) = socket_peercred(&socket) {
             let _ = kill_process(peer.pid, Signal::KILL);
         }
