@@ -26,37 +26,31 @@ const MANAGER: &str = r#"
 set -eu
 install "$1/orch-manager" "$1/orchctl" /usr/bin/
 install -m 644 "$1/orch-manager.service" /etc/systemd/system/
-# 0.2 ran as root.
-if [ -e "$1/orch-manager.sysusers" ]; then
-  install -D -m 644 "$1/orch-manager.sysusers" /usr/lib/sysusers.d/orch-manager.conf
-  systemd-sysusers
-fi
+install -D -m 644 "$1/orch-manager.sysusers" /usr/lib/sysusers.d/orch-manager.conf
+systemd-sysusers
 systemctl daemon-reload
 "#;
 
-/// Arguments: the same, and the managers. As with 0.2, which had no `node install`.
+/// Arguments: the same, and the managers. Reads the join token from standard input.
 const AGENT: &str = r#"
 set -eu
 install "$1/orch-agent" /usr/bin/
 install -m 644 "$1/orch-agent.service" /etc/systemd/system/
-if [ -e "$1/orch-agent.sysusers" ]; then
-  install -D -m 644 "$1/orch-agent.sysusers" /usr/lib/sysusers.d/orch-agent.conf
-  systemd-sysusers
-fi
+install -D -m 644 "$1/orch-agent.sysusers" /usr/lib/sysusers.d/orch-agent.conf
+systemd-sysusers
 systemctl daemon-reload
-orch-agent join --manager "$2" --token "$(cat)"
+orch-agent join --manager "$2" --token-file -
 systemctl enable --now orch-agent
 "#;
 
 /// The release before this one, and its commit.
-pub const PREVIOUS: (&str, &str) = ("0.2.0", "d3023335050c8727e541bbf124c3d43cf4a46127");
+pub const PREVIOUS: (&str, &str) = ("0.3.0", "fda9306512365622e1e894ffcc4f48df3fa12378");
 
-/// Arguments: the repository, and a commit. Leaves its sources in `sources`.
+/// Arguments: the repository, and a commit. Extracts the commit into `sources`. A shallow clone
+/// fetches the commit first.
 const CHECK_OUT: &str = r#"
-set -eu
 git -C "$1" cat-file -e "$2" || git -C "$1" fetch origin "$2"
 git -C "$1" archive --prefix=sources/ "$2" | tar -x
-sed -i '/^opt-level/d; s/^debug = .*/debug = false/' sources/Cargo.toml
 "#;
 
 /// Its kernel is the machine's and goes on: what a reboot changes for others is another boot id, and daemons that start anew.
@@ -205,8 +199,7 @@ impl Site {
     /// It is refused.
     pub fn join_manager(&self, programs: &Path, first: &str, host: &Host) -> Result<()> {
         let token = self.ok(programs, &["token", "create", "--role", "manager", "--quiet"])?;
-        // 0.2 takes no token from a file.
-        let join = "orch-manager join --manager $1 --address $2 --token $(cat) && systemctl enable --now orch-manager";
+        let join = "orch-manager join --manager $1 --address $2 --token-file - && systemctl enable --now orch-manager";
         self.sh(host, join, &[first, &host.address().to_string()], &token).map(drop)
     }
 
@@ -344,31 +337,42 @@ pub fn release(built: &Binaries, dir: &Path, later: u8) -> Result<PathBuf> {
 }
 
 /// Puts the real programs and units of the [`PREVIOUS`] release into a directory. They are compiled
-/// from the repository's history, without optimisation, once on a machine.
+/// from the repository's history, without optimisation, once per machine.
 ///
 /// # Errors
-/// The sources are no clone, or do not compile.
+/// The sources have no git history, or the release does not compile.
 pub fn previous_release(dir: &Path) -> Result<PathBuf> {
-    let (version, commit) = PREVIOUS;
-    let built = cached("releases", commit, |place| {
-        println!("compiles Orch {version}, once: three minutes on two cores");
-        let sh = |script: &str| {
-            run(Command::new("sh")
-                .args(["-ec", script, "sh"])
-                .arg(workspace())
-                .arg(commit)
-                .current_dir(place))
-        };
-        sh(CHECK_OUT)
-            .with_context(|| format!("the sources of {version} come from the history of a clone"))?;
-        let build = "build --locked --target-dir target -p orchestrator -p agent -p cli";
-        run(cargo().args(build.split(' ')).env("CARGO_INCREMENTAL", "0").current_dir(place.join("sources")))?;
-        sh(
-            "for program in orch-manager orch-agent orchctl; do strip -o $program sources/target/debug/$program; done",
-        )?;
-        sh("cp sources/deploy/systemd/*.service .; rm -r sources").map(drop)
-    })?;
-    let release = dir.join(version);
+    let (previous, commit) = PREVIOUS;
+    ensure!(
+        version(0) != previous,
+        "the workspace still has version {previous}; raise it to test an upgrade"
+    );
+    let built = cached("releases", commit, compile_previous_release)?;
+    let release = dir.join(previous);
     run(Command::new("cp").arg("--recursive").arg(built).arg(&release))?;
     Ok(release)
+}
+
+fn compile_previous_release(into: &Path) -> Result<()> {
+    let (version, commit) = PREVIOUS;
+    let mut check_out = Command::new("sh");
+    run(check_out.args(["-ec", CHECK_OUT, "sh"]).arg(workspace()).arg(commit).current_dir(into))
+        .with_context(|| {
+            format!(
+                "release {version} (commit {commit}) not found in the git history; \
+                 run the upgrade scenario from a clone, not from a source archive"
+            )
+        })?;
+    println!("compiling Orch {version}, once per machine; this takes several minutes");
+    let sources = into.join("sources");
+    let build = "build --locked --target-dir target -p orchestrator -p agent -p cli";
+    run(cargo().args(build.split(' ')).env("CARGO_INCREMENTAL", "0").current_dir(&sources))?;
+    for program in ["orch-manager", "orch-agent", "orchctl"] {
+        let built = sources.join("target/debug").join(program);
+        run(Command::new("strip").arg("-o").arg(into.join(program)).arg(built))?;
+    }
+    for unit in UNITS {
+        std::fs::copy(sources.join("deploy/systemd").join(unit), into.join(unit))?;
+    }
+    Ok(std::fs::remove_dir_all(sources)?)
 }

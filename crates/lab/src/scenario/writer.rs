@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ::tests::cluster::Cluster;
-use ::tests::hosts::namespace;
+use ::tests::hosts::{Lab, namespace};
 use ::tests::wait;
 use anyhow::Result;
 
@@ -32,12 +32,14 @@ pub struct Writer {
 
 impl Writer {
     /// Begins from outside the cluster. `write` is given each write's number, and bounds its time.
-    pub fn start(
-        cluster: &Cluster,
-        mut write: impl FnMut(usize) -> Result<String> + Send + 'static,
-    ) -> Writer {
+    pub fn start(cluster: &Cluster, write: impl FnMut(usize) -> Result<String> + Send + 'static) -> Writer {
+        Writer::start_in(cluster.lab(), write)
+    }
+
+    /// As [`Writer::start`], on the switch of any laboratory.
+    pub fn start_in(lab: &Lab, mut write: impl FnMut(usize) -> Result<String> + Send + 'static) -> Writer {
         let (stop, writes) = (Arc::<AtomicBool>::default(), Arc::<Mutex<Vec<Write>>>::default());
-        let place = cluster.lab().switch().namespace().to_owned();
+        let place = lab.switch().namespace().to_owned();
         let turn = Arc::<Mutex<()>>::default();
         let (stopped, written, own_turn) = (stop.clone(), writes.clone(), turn.clone());
         let thread = std::thread::spawn(move || {

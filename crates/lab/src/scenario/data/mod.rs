@@ -3,7 +3,7 @@
 //! announces; the time with two primaries; and how long nobody could write.
 
 mod contents;
-mod image;
+pub(super) mod image;
 mod pair;
 mod single;
 

@@ -8,7 +8,7 @@ use model::service::{Mode, ServiceSpec};
 use tests::client::{Client, block_on};
 use tests::hosts::Host;
 use tests::image::MIMIC_1;
-use tests::site::{PATIENCE, PREVIOUS, version};
+use tests::site::PATIENCE;
 use tests::small_disk::SmallDisk;
 
 use super::super::events::{Figure, timed};
@@ -16,14 +16,6 @@ use super::{MANAGERS, SERVICE, Stage, images, start_engine};
 
 pub type Act = fn(&Stage) -> Result<Vec<Figure>>;
 
-/// Argument: a version. A manager of any other one starts, works for a second, and fails.
-const FAILS: &str = r#"
-mkdir -p /run/systemd/system/orch-manager.service.d
-cat > /run/systemd/system/orch-manager.service.d/fails.conf <<END
-[Service]
-ExecStartPost=sh -c 'orch-manager --version | grep -q $1 || { sleep 1; exit 1; }'
-END
-"#;
 /// Prints the agent's resident kB, and the milliseconds of processor time that it takes in 20 s.
 const USAGE: &str = r#"
 cd /proc/$(systemctl show --property MainPID --value orch-agent)
@@ -35,54 +27,8 @@ echo $(awk '/^VmRSS/ { print $2 }' status) $(($(used) - before))
 const SERVICES: usize = 1_000;
 const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 
-/// The first manager does not stay up with the new version, and the previous one goes on with
-/// what that has written.
-pub fn failed_upgrade(stage: &Stage) -> Result<Vec<Figure>> {
-    let Stage { site, old, new, .. } = stage;
-    let on_managers = |script| {
-        let managers = &site.lab().hosts()[..MANAGERS];
-        managers.iter().try_for_each(|host| site.sh(host, script, &[PREVIOUS.0], "").map(drop))
-    };
-    on_managers(FAILS)?;
-    untouched(stage, "back after", || {
-        let said = site.say(new, &["upgrade"])?;
-        ensure!(said.code == 1 && said.out.contains("the program of before runs again"), "{}", said.all());
-        on_managers("rm -r /run/systemd/system/orch-manager.service.d")?;
-        site.wait_voters(old, MANAGERS)
-    })
-}
-
-/// A node with beam time keeps the previous version, and starts and stops what the new one says.
-pub fn mixed_versions(stage: &Stage) -> Result<Vec<Figure>> {
-    let Stage { site, old, new, .. } = stage;
-    let node = stage.nodes()[0].name();
-    site.ok(old, &["node", "update", "--label-add", "beamline=id30", node])?;
-    site.ok(old, &["freeze", "set", "id30", "--nodes", "beamline=id30", "--for", "1h", "--reason", "MX-1"])?;
-    untouched(stage, "upgraded in", || {
-        stage.install("upgrade")?;
-        let (members, nodes) = site.versions(new)?;
-        let previous = |versions: &[String]| versions.iter().filter(|has| *has == PREVIOUS.0).count();
-        ensure!((previous(&members), previous(&nodes)) == (0, 1), "{members:?} {nodes:?}");
-        stage.ok(&format!(
-            "service create --name late --constraint node.hostname=={node} --pull never {MIMIC_1}"
-        ))?;
-        stage.ok("service rm late")?;
-        stage.ok("freeze rm id30").map(drop)
-    })
-}
-
-/// To the new version everywhere.
-pub fn upgrade(stage: &Stage) -> Result<Vec<Figure>> {
-    untouched(stage, "upgraded in", || {
-        stage.install("upgrade")?;
-        let (members, nodes) = stage.site.versions(&stage.new)?;
-        ensure!(members.iter().chain(&nodes).all(|has| *has == version(0)), "{members:?} {nodes:?}");
-        Ok(())
-    })
-}
-
 /// How long some work takes, in which no container may end or be started anew.
-fn untouched(stage: &Stage, what: &str, work: impl FnOnce() -> Result<()>) -> Result<Vec<Figure>> {
+pub fn untouched(stage: &Stage, what: &str, work: impl FnOnce() -> Result<()>) -> Result<Vec<Figure>> {
     let before = stage.site.containers(stage.nodes())?;
     let took = Figure::new(what, timed(work)?);
     let after = stage.site.containers(stage.nodes())?;
@@ -106,20 +52,6 @@ pub fn patch_day(stage: &Stage) -> Result<Vec<Figure>> {
         site.sh(site.lab().host(1), script, &[&config, &programs, own], "")
     })?;
     Ok(vec![Figure::new("patched in", took)])
-}
-
-/// Refused before anything is written.
-pub fn downgrade(stage: &Stage) -> Result<Vec<Figure>> {
-    // The previous release has no such command: this one's is put beside its daemons.
-    let mixed = stage.site.lab().dir().join("downgrade");
-    std::fs::create_dir(&mixed)?;
-    for (from, program) in [(&stage.old, "orch-manager"), (&stage.old, "orch-agent"), (&stage.new, "orchctl")]
-    {
-        std::fs::hard_link(from.join(program), mixed.join(program))?;
-    }
-    let said = stage.site.say(&mixed, &["upgrade"])?;
-    ensure!(said.code == 2 && said.err.contains("Nothing was changed"), "{}", said.all());
-    Ok(Vec::new())
 }
 
 /// A manager comes back with an empty disk.

@@ -2,7 +2,9 @@
 //! the time; whatever is planned may cost none of their requests and no acknowledged write, and takes one command.
 
 mod acts;
+mod database;
 mod images;
+mod upgrade;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -53,10 +55,10 @@ const fn outage(name: &'static str, act: acts::Act) -> Event<Stage> {
 
 /// In this order: each begins where the one before has ended.
 const EVENTS: [Event<Stage>; 11] = [
-    planned("upgrade that fails and goes back", true, acts::failed_upgrade),
-    planned("upgrade of all but beam time", true, acts::mixed_versions),
-    planned("upgrade of the rest", true, acts::upgrade),
-    planned("downgrade refused", true, acts::downgrade),
+    planned("upgrade that fails and goes back", true, upgrade::failed),
+    planned("upgrade of all but beam time", true, upgrade::all_but_frozen_node),
+    planned("upgrade of the rest", true, upgrade::remaining_node),
+    planned("downgrade refused", true, upgrade::downgrade),
     planned("patch day", false, acts::patch_day),
     planned("manager's disk replaced", false, acts::disk_replaced),
     outage("all machines off", acts::all_off),
@@ -75,6 +77,8 @@ struct Stage {
     new: PathBuf,
     /// A directory with packages of the latter; the short form installs plain programs.
     packages: Option<String>,
+    /// See [`directory`](super::data::image::directory).
+    database_images: PathBuf,
     is_optimised: bool,
 }
 
@@ -89,13 +93,15 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let site = Site::boot(MANAGERS + nodes + more, !short)?;
     let dir = site.lab().dir();
     let (old, new) = (site::previous_release(dir)?, site::release(&built, dir, 0)?);
+    let database_images = super::data::image::directory()?;
     let packages = (!short).then(|| dir.join("packages").display().to_string());
     if let Some(out) = &packages {
         let _success = package::run(&package::Options { out: out.into(), version: None, debug })?;
     }
     let began = Instant::now();
-    let stage = Stage { site, nodes, old, new, packages, is_optimised: !debug };
+    let stage = Stage { site, nodes, old, new, packages, database_images, is_optimised: !debug };
     stage.found()?;
+    upgrade::prepare(&stage)?;
     println!("{MANAGERS} managers and {nodes} nodes after {:.1} s", began.elapsed().as_secs_f64());
     let missed = play(&EVENTS, &options.choice, |event| live_through(&stage, event))?;
     println!("{missed} marks missed");
@@ -153,7 +159,12 @@ impl Stage {
         self.site.ok(&self.new, &line.split_whitespace().collect::<Vec<_>>())
     }
 
-    /// The same for a command that brings the new version to hosts.
+    /// The same with the previous release's `orchctl`.
+    fn ok_with_previous(&self, line: &str) -> Result<String> {
+        self.site.ok(&self.old, &line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// As [`Stage::ok`], for a command that brings the new version to hosts.
     fn install(&self, line: &str) -> Result<String> {
         let packages = self.packages.iter().flat_map(|directory| ["--packages", directory]);
         self.site.ok(&self.new, &line.split_whitespace().chain(packages).collect::<Vec<_>>())
@@ -165,6 +176,14 @@ impl Stage {
             start_engine(host)?;
             self.site.join_node(&self.old, host)?;
         }
+        // A node that is not ready yet would get no replica, and its upgrade would show nothing.
+        wait::until_true("all nodes to be ready", site::PATIENCE, || {
+            let is_ready = |host: &Host| {
+                let view = self.site.json(&self.old, &["node", "inspect", host.name()]).unwrap_or_default();
+                view["node"]["state"] == "ready" && view["node"]["facts"]["engine_ok"] == true
+            };
+            self.nodes().iter().all(is_ready)
+        })?;
         let replicas = self.nodes().len().to_string();
         let publish = format!("published={PORT},target=8080,http");
         let create = ["service", "create", "--name", SERVICE, "--replicas", &replicas, "--publish", &publish];
