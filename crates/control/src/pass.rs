@@ -323,6 +323,7 @@ impl Pass<'_> {
     ) -> bool {
         let differs = |last: &&Task| {
             service.template_of(last.template).is_some_and(|own| Some(own) != service.template_of(refused))
+                && !upgrade::is_superseded(service, last)
         };
         let Some(last) = upgrade::restartable(self.store, service, slot).filter(differs) else {
             return false;

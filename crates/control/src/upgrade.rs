@@ -13,13 +13,14 @@
 use model::{
     node::{Availability, Node, NodeState},
     service::{Service, Slot},
-    task::Task,
+    task::{DesiredState, Task},
 };
 use store::Store;
 
 use crate::{
     home::{self, Home},
     reconcile::slot::{has_ended_for_good, node_of},
+    slots,
 };
 
 /// The slot's last task, if that has stopped on an outdated node and may be restarted there.
@@ -30,6 +31,15 @@ pub(crate) fn restartable<'a>(store: &'a Store, service: &Service, slot: Slot) -
     let is_final = service.job.is_none() && has_ended_for_good(last);
     let is_outdated = node_of(store, last).is_some_and(|node| store.has_outdated_agent(node));
     (is_outdated && !last.is_active() && !is_final && slot != Slot::HOOK).then_some(last)
+}
+
+/// Whether a stopped task was out of service before the newest release finished, as when its
+/// service was scaled to zero. That release has replaced its spec, which must not come back.
+pub(crate) fn is_superseded(service: &Service, task: &Task) -> bool {
+    let finished = service.rollout.as_ref().filter(|_| service.is_rolled_out());
+    let stopping = service.template_of(task.template).map(|template| slots::stops_within(template));
+    task.desired == DesiredState::Stopped
+        && finished.is_some_and(|rollout| task.since <= rollout.since + stopping.unwrap_or_default())
 }
 
 /// The first ready node that could take the slot's successor if its agent were upgraded.

@@ -140,7 +140,7 @@ impl Manager {
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }
         }
-        let skips = |service: &&Service| service.is_rolling() && self.may_skip(service);
+        let skips = |service: &&Service| service.is_rolling() && crate::release::may_skip(service);
         let skipping =
             self.store.services().filter(follows).filter(skips).map(|it| it.spec.name.clone()).collect();
         except.retain(|name| self.store.service_by_name(name).is_some());

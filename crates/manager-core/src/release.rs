@@ -74,7 +74,7 @@ impl Manager {
         // Its failure must not undo more than images: a pipeline may change nothing else.
         let beyond = self.store.beyond_image_of_return(service, None);
         note.skips_unfinished =
-            self.may_skip(service) && (overtakes || beyond.is_some_and(|(differs, _)| differs.is_empty()));
+            may_skip(service) && (overtakes || beyond.is_some_and(|(differs, _)| differs.is_empty()));
         Ok(Command::UpdateService { id, expected, spec, note })
     }
 
@@ -98,18 +98,10 @@ impl Manager {
             job: new_values(&old.spec, next),
             // Those that the service declares are as it declares them next.
             canary: holding.filter(|policy| old.spec.update.canary.as_ref() != Some(policy)).cloned(),
-            skips_unfinished: self.may_skip(old) || is_on_trial,
+            skips_unfinished: may_skip(old) || is_on_trial,
             keeps_targets: has_ports,
             ..ReleaseNote::default()
         }
-    }
-
-    /// Whether the way back from the next release may lead past the newest one, if that is not
-    /// done. Not to the old value of a secret, which is to count no more.
-    pub(crate) fn may_skip(&self, service: &Service) -> bool {
-        let secrets = &service.spec.template.container.secrets;
-        let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
-        service.previous.as_ref().is_some_and(is_same)
     }
 
     pub(crate) fn return_to(
@@ -264,6 +256,14 @@ impl Manager {
         spec.template.container.networks = vec![network.spec.name.clone()];
         Arc::new(spec)
     }
+}
+
+/// Whether the way back from the next release may lead past the newest one, if that is not
+/// done. Not to the old value of a secret, which is to count no more.
+pub(crate) fn may_skip(service: &Service) -> bool {
+    let secrets = &service.spec.template.container.secrets;
+    let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
+    service.previous.as_ref().is_some_and(is_same)
 }
 
 /// Who, what and since when.
