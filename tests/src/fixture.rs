@@ -6,7 +6,6 @@
 //! records the expected output with the same code that the tests use to read the actual output.
 
 use std::fs;
-use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -159,8 +158,6 @@ impl<'a> Sandbox<'a> {
     pub fn start_agent(&self, dir: &Path) -> Result<Process> {
         let host = self.host.context("an agent needs a host with an engine")?;
         configure_agent(dir, host)?;
-        // Archives cannot hold sockets, and the agent locates its stored routes by this one.
-        UnixListener::bind(dir.join("traffic/mesh.sock"))?;
         let mut command = self.command(&self.programs.agent);
         command.args(["run", "--dir"]).arg(dir);
         self.spawn("agent", command)

@@ -111,12 +111,12 @@ fn reads_files_as_root(agent: &Path) -> bool {
 pub fn current(agent: &Path) -> PathBuf {
     let home = agent.join(TRAFFIC);
     // In a directory of 0.2 the socket is at the top. Sockets outlast their processes, so after a
-    // failed upgrade there is one in both places.
+    // failed upgrade there is one in both places. A directory restored from an archive has none.
     let made = |directory: &Path| {
         let socket = fs::symlink_metadata(directory.join("mesh.sock")).ok()?;
         socket.modified().ok().filter(|_| !socket.is_symlink())
     };
-    if made(&home).is_some() && made(&home) >= made(agent) { home } else { agent.to_owned() }
+    if home.is_dir() && made(&home) >= made(agent) { home } else { agent.to_owned() }
 }
 
 /// Removes what a process that has ended left of the node: its routes and its identity.
