@@ -31,8 +31,9 @@ use crate::{
 /// Between two attempts to reach a source that broke; its node may be away for hours.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// How long the next of the last lines of a container that has ended may take.
-const LAST_LINES: Duration = Duration::from_secs(10);
+/// How long the next of the last lines of a container that has ended may take. A stream that is
+/// reopened at a cursor stays silent while a busy node reads a long log up to there.
+const LAST_LINES: Duration = Duration::from_secs(60);
 
 /// One stream's next frame, and the stream.
 type Next = BoxFuture<'static, (LogStream, Result<Option<LogItem>, String>)>;
