@@ -33,10 +33,8 @@ pub enum Suite {
 pub enum Kind {
     /// Computes without deadlines, on whatever the other lanes leave.
     Background,
-    /// Waits for events, so a busy machine only makes it slower.
-    Shared,
-    /// Has clients that give up after seconds, so only background lanes run beside it.
-    Exclusive,
+    /// Has deadlines, so the kernel serves it first and no other lane of this kind runs beside it.
+    Foreground,
 }
 
 /// Every lane, in the order in which lanes start. `quick` selects the short forms.
@@ -64,7 +62,7 @@ fn sources(quick: bool) -> Vec<Lane> {
             "imports follow the architecture, and each security claim has a test",
             vec![Step::Files(&["architecture", "circles", "claims"])],
         ),
-        Lane { kind: Kind::Shared, ..check("unit", "each package's own tests and scripts", units) },
+        Lane { kind: Kind::Foreground, ..check("unit", "each package's own tests and scripts", units) },
         check("sim", "simulated clusters under faults: the kept seeds and fresh ones", vec![seeds]),
         check(
             "clippy",
@@ -100,7 +98,7 @@ const PLANTED: &str = "planted-bugs --bound 5000";
 fn real_programs() -> Vec<Lane> {
     let files = |name, shows, files| lane(name, shows, vec![Step::Files(files)]);
     let on_loopback = |name, shows, names| Lane { needs: &[], ..files(name, shows, names) };
-    let exclusive = |name, shows, step| Lane { kind: Kind::Exclusive, ..lane(name, shows, vec![step]) };
+    let command = |name, shows, line| lane(name, shows, vec![Step::Lab(line)]);
     vec![
         on_loopback(
             "processes",
@@ -111,20 +109,17 @@ fn real_programs() -> Vec<Lane> {
         files("docker-api", "docker and docker-py use the managers as a Swarm", &["docker_api"]),
         on_loopback("dashboard", "a browser opens each page and presses each button", &["dashboard"]),
         on_loopback("preview", "the demo without Docker and without root", &["preview"]),
-        Lane {
-            needs: &[],
-            ..exclusive("mesh", "the proxy with replicas that come, go and hang", Step::Files(&["mesh"]))
-        },
-        exclusive("traffic", "published ports, names and sessions under load", Step::Files(&["traffic"])),
-        exclusive(
+        on_loopback("mesh", "the proxy with replicas that come, go and hang", &["mesh"]),
+        files("traffic", "published ports, names and sessions under load", &["traffic"]),
+        command(
             "chaos",
             "one round of faults on three managers and three nodes while clients write",
-            Step::Lab("chaos --short --rounds 1 --seed 45433"),
+            "chaos --short --rounds 1 --seed 45433",
         ),
-        exclusive(
+        command(
             "java",
             "a WildFly application recovers from a killed JVM and a killed database",
-            Step::Lab("scenario java --debug --short"),
+            "scenario java --debug --short",
         ),
     ]
 }
@@ -136,8 +131,6 @@ fn full() -> Vec<Lane> {
         ci_minutes: Some(minutes),
         ..lane(name, shows, vec![step])
     };
-    let exclusive =
-        |minutes, name, shows, step| Lane { kind: Kind::Exclusive, ..added(minutes, name, shows, step) };
     let background = |minutes, name, shows, line| Lane {
         kind: Kind::Background,
         needs: &[],
@@ -169,51 +162,51 @@ fn full() -> Vec<Lane> {
             ci_minutes: None,
             ..added(0, "mixed-engines", "image stores, CDI and an upgraded engine", Step::Ignored("nodes"))
         },
-        exclusive(4, "cluster", "three managers and three nodes on hosts", Step::Files(&["cluster_hosts"])),
-        exclusive(
+        added(4, "cluster", "three managers and three nodes on hosts", Step::Files(&["cluster_hosts"])),
+        added(
             2,
             "chaos-rounds",
             "further rounds: with the first, they kill daemons and a node, fail syncs and damage a log",
             Step::Lab("chaos --short --rounds 3 --seed 45434"),
         ),
-        exclusive(
+        added(
             2,
             "soak",
             "a minute of crashing services beside 60 simulated agents: no daemon grows",
             Step::Lab("scenario soak --debug --hours 0.015 --agents 60"),
         ),
-        exclusive(
+        added(
             2,
             "half-dead",
             "a hanging disk and a silent node stop neither writes nor requests",
             Step::Lab("scenario half-dead --debug --short"),
         ),
-        exclusive(
+        added(
             2,
             "faults",
             "the dashboard names the cause of full disks, taken ports and lost nodes",
             Step::Lab("scenario faults --debug --short"),
         ),
-        exclusive(
+        added(
             3,
             "stacks",
             "a stack of twelve services is deployed, changed, broken, rolled back and removed",
             Step::Lab("scenario stacks --debug --short"),
         ),
-        exclusive(
+        added(
             5,
             "data",
             "a MariaDB is restored, moves and fails over: no lost row, never two primaries",
             Step::Lab("scenario data --debug --short"),
         ),
-        exclusive(
+        added(
             5,
             "contents",
             "large rows, history and partitions survive a backup and reach a new secondary",
             Step::Lab("scenario data --debug --only=contents"),
         ),
-        exclusive(
-            10,
+        added(
+            13,
             "year",
             "a cluster of the previous release is upgraded under load; needs the git history",
             Step::Lab("scenario year --debug --short"),
@@ -226,7 +219,7 @@ fn full() -> Vec<Lane> {
 
 /// A default lane that needs a laboratory.
 fn lane(name: &'static str, shows: &'static str, steps: Vec<Step>) -> Lane {
-    Lane { name, shows, suite: Suite::Default, kind: Kind::Shared, needs: &LAB, steps, ci_minutes: None }
+    Lane { name, shows, suite: Suite::Default, kind: Kind::Foreground, needs: &LAB, steps, ci_minutes: None }
 }
 
 #[cfg(test)]

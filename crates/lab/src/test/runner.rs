@@ -175,7 +175,7 @@ mod tests {
             name: "broken",
             shows: "",
             suite: Suite::Quick,
-            kind: Kind::Shared,
+            kind: Kind::Foreground,
             needs: &[],
             steps: vec![step],
             ci_minutes: None,

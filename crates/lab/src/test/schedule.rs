@@ -1,69 +1,31 @@
-//! Decides which lanes run side by side, and runs each on a thread of its own.
+//! Runs the lanes side by side.
 //!
-//! On few cores the suite is limited by the processor, so the aim is to keep it busy: lanes that
-//! wait overlap, and background lanes take what is left.
+//! On few cores the suite is limited by the processor, so the aim is to keep it busy without starving
+//! a test: one foreground lane runs at a time, and background lanes take what it leaves.
 
-use std::sync::mpsc;
+use std::sync::{Mutex, PoisonError};
 
 use super::lanes::{Kind, Lane};
 
-/// Lanes of one kind that run at a time. Two are enough for one to use the cores while the other
-/// compiles a single crate or waits for its last test.
-const AT_A_TIME: usize = 2;
+/// A thread for each. Two background lanes keep both cores busy while one compiles a single crate.
+const WORKERS: [Kind; 3] = [Kind::Foreground, Kind::Background, Kind::Background];
 
-/// Runs every lane once, and returns the results in the order in which the lanes ended.
-pub fn run<T: Send>(mut waiting: Vec<Lane>, run_lane: impl Fn(&Lane) -> T + Sync) -> Vec<T> {
-    let (mut running, mut results) = (Vec::new(), Vec::new());
-    let (sender, ended) = mpsc::channel();
+/// Runs every lane once, and returns the results of the foreground lanes first.
+pub fn run<T: Send>(lanes: Vec<Lane>, run_lane: impl Fn(&Lane) -> T + Sync) -> Vec<T> {
+    let waiting = Mutex::new(lanes);
+    let next = |kind| {
+        let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.extract_if(.., |lane| lane.kind == kind).next()
+    };
+    let work = |kind| std::iter::from_fn(|| next(kind)).map(|lane| run_lane(&lane)).collect::<Vec<T>>();
     std::thread::scope(|scope| {
-        let mut threads = Vec::new();
-        loop {
-            while let Some(index) = waiting.iter().position(|lane| may_start(lane.kind, &running)) {
-                let lane = waiting.remove(index);
-                running.push(lane.kind);
-                let (end, run_lane) = (End { thread: threads.len(), sender: sender.clone() }, &run_lane);
-                let kind = lane.kind;
-                let thread = scope.spawn(move || {
-                    let _end = end;
-                    run_lane(&lane)
-                });
-                threads.push(Some((kind, thread)));
-            }
-            if running.is_empty() {
-                return results;
-            }
-            let index: usize = ended.recv().expect("this thread holds a sender");
-            let (kind, thread) = threads[index].take().expect("a lane ends once");
-            running.remove(running.iter().position(|other| *other == kind).expect("the lane was running"));
-            results.push(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-        }
+        let workers = WORKERS.map(|kind| scope.spawn(move || work(kind)));
+        workers.into_iter().flat_map(|worker| worker.join().expect("a lane's failure is a result")).collect()
     })
-}
-
-/// Reports the end of a lane's thread, also after a panic.
-struct End {
-    thread: usize,
-    sender: mpsc::Sender<usize>,
-}
-
-impl Drop for End {
-    fn drop(&mut self) {
-        let _ = self.sender.send(self.thread);
-    }
-}
-
-fn may_start(kind: Kind, running: &[Kind]) -> bool {
-    let count = |kind| running.iter().filter(|other| **other == kind).count();
-    match kind {
-        Kind::Background => count(Kind::Background) < AT_A_TIME,
-        Kind::Shared => count(Kind::Shared) < AT_A_TIME && count(Kind::Exclusive) == 0,
-        Kind::Exclusive => count(Kind::Shared) + count(Kind::Exclusive) == 0,
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Kind::{Background, Exclusive, Shared};
     use super::*;
     use crate::test::lanes;
 
@@ -74,15 +36,5 @@ mod tests {
         names.sort_unstable();
         ran.sort_unstable();
         assert_eq!(ran, names);
-    }
-
-    #[test]
-    fn only_background_lanes_run_beside_an_exclusive_one() {
-        assert!(may_start(Exclusive, &[Background, Background]));
-        assert!(may_start(Background, &[Exclusive]));
-        for other in [Shared, Exclusive] {
-            assert!(!may_start(Exclusive, &[other]) && !may_start(other, &[Exclusive]));
-        }
-        assert!(may_start(Shared, &[Shared]) && !may_start(Shared, &[Shared, Shared]));
     }
 }
