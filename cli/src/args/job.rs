@@ -70,7 +70,7 @@ pub struct JobFlags {
     /// Keep it with its logs for so long after its end (until it is removed; `run`: 24h)
     #[arg(long, value_name = "DURATION", help_heading = "Job")]
     pub keep: Option<String>,
-    /// What happens when a node is down for 30 s while it runs there
+    /// What happens when a node is down for 30 s while the job runs there (default: fail)
     #[arg(long, value_enum, help_heading = "Job")]
     pub on_lost: Option<OnLostArg>,
 }

@@ -52,12 +52,13 @@ fn with_lower_attribute(text: &str) -> String {
     format!("{}{}", &lower[..end], &text[end..])
 }
 
-/// How often a job is tried again, by what was `said`; three times where that is no number. The
-/// pauses between the tries stay.
+/// The restart policy of a job. A job is retried only if its policy gives a number or says
+/// `on-failure`, which means three retries. The delays between attempts stay.
 pub fn restart_of_job(said: &RestartPolicy) -> RestartPolicy {
     let retries = RestartPolicy::retries(match said.condition {
         RestartCondition::None => 0,
-        _ => said.max_attempts.unwrap_or(3),
+        RestartCondition::OnFailure => said.max_attempts.unwrap_or(3),
+        RestartCondition::Any => said.max_attempts.unwrap_or(0),
     });
     RestartPolicy { delay: said.delay, max_delay: said.max_delay, stable_after: said.stable_after, ..retries }
 }

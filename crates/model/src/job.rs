@@ -21,9 +21,9 @@ use crate::{
 #[serde(rename_all = "kebab-case")]
 pub enum OnLost {
     /// It runs again elsewhere, although nobody knows how far it came, nor whether it still runs there.
-    #[default]
     RunAgain,
-    /// The job fails.
+    /// The job fails, so that no work is done twice.
+    #[default]
     Fail,
 }
 
@@ -48,7 +48,7 @@ impl Default for JobPolicy {
             concurrency: 0,
             deadline: Duration::from_secs(24 * 3600),
             keep: None,
-            on_lost: OnLost::RunAgain,
+            on_lost: OnLost::default(),
         }
     }
 }

@@ -64,7 +64,7 @@ pub fn operate(world: &mut World, words: &[&str], at: &str, output: &mut String)
 
 fn job(name: &str, options: &[&str], at: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
-    let mut policy = JobPolicy::default();
+    let mut policy = JobPolicy { on_lost: OnLost::RunAgain, ..JobPolicy::default() };
     spec.template.container.image = "app:1".into();
     spec.template.restart = RestartPolicy::retries(0);
     for option in options {
