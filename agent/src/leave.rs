@@ -86,7 +86,12 @@ async fn remove_all(engine: &Engine, ours: Ours) -> Result<usize> {
 async fn remove(engine: &Engine, container: String) -> Result<()> {
     for call in [
         EngineCall::Stop { container: container.clone(), grace: None },
-        EngineCall::Remove { container: container.clone(), keep: None, force: true },
+        EngineCall::Remove {
+            container: container.clone(),
+            keep: None,
+            force: true,
+            volumes: agent_core::engine::DiscardVolumes::Only(Vec::new()),
+        },
     ] {
         match engine.call(call).await {
             Ok(_) => {}

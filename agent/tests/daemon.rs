@@ -144,6 +144,7 @@ fn assignment(task: u64) -> Assignment {
         pin: None,
         ids: Vec::new(),
         registry: DefaultRegistry::default(),
+        data: Default::default(),
         devices: Vec::new(),
         node: NODE,
         node_name: "host".into(),

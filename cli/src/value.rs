@@ -357,7 +357,7 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
         "volume" if driver.is_some() || !options.is_empty() => {
             MountSource::Remote { name: needed()?, driver: driver.unwrap_or_else(|| "local".into()), options }
         }
-        "volume" => MountSource::Volume(needed()?),
+        "volume" => source.clone().map_or(MountSource::Anonymous, MountSource::Volume),
         "tmpfs" => MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }),
         "docker-api" => MountSource::DockerApi,
         _ => {
@@ -366,11 +366,12 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
             ));
         }
     };
-    if cache && !matches!(source, MountSource::Volume(_)) {
+    if cache && !matches!(source, MountSource::Volume(_) | MountSource::Anonymous) {
         return Err(format!("\"{text}\": only a volume can be a cache"));
     }
-    if shared && !matches!(source, MountSource::Volume(_)) {
-        return Err(format!("\"{text}\": only a volume can be shared; binds are"));
+    if shared && !matches!(source, MountSource::Volume(_) | MountSource::Remote { .. } | MountSource::Bind(_))
+    {
+        return Err(format!("\"{text}\": only a named volume or a bind mount can be shared"));
     }
     Ok(Mount { source, target, read_only, cache, shared })
 }

@@ -25,8 +25,8 @@ use rpc::tls::Credentials;
 use serde::{Deserialize, Serialize};
 
 /// The format of `identity.toml`, and with it of all that the directory holds; a newer one is refused. Each release raises it whose log
-/// or state an earlier one would not keep whole. 1: up to 0.2.
-const FORMAT: u32 = 2;
+/// or state an earlier one would not keep whole. 1: up to 0.2. 2: 0.3.
+const FORMAT: u32 = 3;
 
 /// The key of a manager's certificate in clear.
 pub const KEY: &str = "key.pem";

@@ -4,7 +4,8 @@ use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Durati
 
 use agent_core::{
     engine::{
-        ContainerRequest, ContainerStatus, ContainerView, EngineCall, EngineError, EngineErrorKind, OpOutcome,
+        ContainerRequest, ContainerStatus, ContainerView, DiscardVolumes, EngineCall, EngineError,
+        EngineErrorKind, OpOutcome,
     },
     labels::Labels,
 };
@@ -32,7 +33,7 @@ use super::{
     error::{DISK_FULL, Doing, sorted, within},
     hold::Holds,
     images::repository,
-    places, view,
+    places, slot_data, view,
 };
 use crate::{docker_api::DockerApi, host_ports::are_free_for, sharing};
 
@@ -77,11 +78,11 @@ impl Engine {
                 };
                 within(grace + STOP_MARGIN, self.stop(&container, grace)).await
             }
-            EngineCall::Remove { container, keep, force } => {
+            EngineCall::Remove { container, keep, force, volumes } => {
                 if let Some(attempt) = keep {
                     self.keep_last_words(&container, attempt).await;
                 }
-                within(SHORT, self.remove(&container, force)).await
+                within(SHORT, self.remove(&container, force, volumes)).await
             }
             EngineCall::Diagnose { container, diagnosis, attempt, runs_on } => {
                 self.diagnose(&container, &diagnosis, attempt, runs_on).await
@@ -204,6 +205,7 @@ impl Engine {
         self.is_what_was_signed(request).await?;
         self.has_free_ports(request).await?;
         self.are_mounted(&request.spec).await?;
+        self.has_slot_data(request).await?;
         self.has_no_predecessor(request).await?;
         let request = self.with_places(request).await?;
         // From here on something is held for the container, and a refusal has to let go of it.
@@ -239,7 +241,7 @@ impl Engine {
             tracing::warn!(container = %request.name, %warning, "the engine could not do all that was asked");
             if create::is_security(&warning) {
                 // Without it the container would be less bounded than it was promised to be.
-                self.remove(&created.id, true).await?;
+                self.remove(&created.id, true, DiscardVolumes::All).await?;
                 let message = format!("this node cannot hold the container as it has to: {warning}");
                 return Err(EngineError { kind: EngineErrorKind::Invalid, message });
             }
@@ -398,7 +400,7 @@ impl Engine {
         let look =
             places::within(held.join(" or "), places::PATIENCE, move || held.into_iter().find(is_gone));
         let gone = look.await.ok()??;
-        self.remove(container, true).await.ok()?;
+        self.remove(container, true, DiscardVolumes::All).await.ok()?;
         let message = format!("container {container} was made for {gone}, which is not held any more");
         Some(EngineError { kind: EngineErrorKind::NotFound, message })
     }
@@ -436,11 +438,12 @@ impl Engine {
         self.inspect(container).await
     }
 
-    async fn remove(&self, container: &str, force: bool) -> Outcome {
+    async fn remove(&self, container: &str, force: bool, volumes: DiscardVolumes) -> Outcome {
         let client = self.client().await.map_err(using)?;
         self.forget_signal(container).await;
-        // `v`: anonymous volumes of the image go with it; named ones stay.
-        let options = RemoveContainerOptionsBuilder::new().force(force).v(true).build();
+        // `v` spares the volumes that were mounted by name.
+        let options =
+            RemoveContainerOptionsBuilder::new().force(force).v(volumes == DiscardVolumes::All).build();
         // One that never started may have places held for it, and any may have a socket.
         let has_any = self.0.holds.as_ref().is_some_and(Holds::has_any)
             || self.0.docker_api.as_ref().is_some_and(DockerApi::has_any);
@@ -448,6 +451,13 @@ impl Engine {
         let (engine, container, is_held) = (self.clone(), container.to_owned(), held.is_some());
         let removal = async move {
             client.remove_container(&container, Some(options)).await.map_err(using)?;
+            if let DiscardVolumes::Only(names) = volumes {
+                for volume in names {
+                    if let Err(error) = engine.remove_volume(&volume).await {
+                        tracing::warn!(volume, error, "a cache volume was not removed");
+                    }
+                }
+            }
             if let Some(view) = held {
                 engine.withdraw_docker_api(&held_for(Some(view.labels)));
                 engine.release(view.labels, Holds::forget).await;
@@ -494,7 +504,11 @@ impl Engine {
             }
             inspected => inspected?,
         };
+        let network = slot_data::network_mounts(&inspected).await;
         let mut view = view::view(inspected, OffsetDateTime::now_utc());
+        if let Some(view) = &mut view {
+            view.storage.network = network;
+        }
         if let Some(view) = view.as_mut().filter(|view| matches!(view.status, ContainerStatus::Ended { .. }))
         {
             view.cause = cause::in_log(&client, &view.id).await.map(Box::new);
@@ -664,6 +678,7 @@ mod tests {
             env: BTreeMap::new(),
             labels: BTreeMap::new(),
             files: Some(task),
+            data: Default::default(),
             devices: Vec::new(),
             networks: Vec::new(),
             spec: Arc::new(ContainerSpec { secrets, ..ContainerSpec::default() }),

@@ -21,6 +21,7 @@ use super::view;
 use crate::network::plan::engine_name;
 use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Tmpfs},
+    policy::places::clean,
     security::{Device, Security},
 };
 
@@ -73,8 +74,17 @@ pub(super) fn whole_seconds(grace: Duration) -> i64 {
 }
 
 fn host(request: &ContainerRequest, files: Vec<DockerMount>, cpu_millis: u64) -> HostConfig {
-    let mounts = request.spec.mounts.iter().filter_map(|m| mount(m, &request.labels));
-    let mounts: Vec<_> = mounts.chain(files).collect();
+    let inherited = &request.data.storage.volumes;
+    let declared = request.spec.mounts.iter().filter(|it| !inherited.contains_key(&clean(&it.target)));
+    let inherited = inherited.iter().map(|(target, name)| DockerMount {
+        typ: Some(MountType::VOLUME),
+        source: Some(name.clone()),
+        target: Some(target.clone()),
+        read_only: request.spec.mount_at(target).map(|mount| mount.read_only),
+        ..Default::default()
+    });
+    let mounts: Vec<_> =
+        declared.filter_map(|it| mount(it, &request.labels)).chain(inherited).chain(files).collect();
     let spec = &request.spec;
     let (resources, runtime) = (&spec.resources, &spec.runtime);
     let security = &spec.security;
@@ -233,6 +243,9 @@ fn mount(mount: &Mount, labels: &BTreeMap<String, String>) -> Option<DockerMount
             volume_options: Some(made_by(labels)),
             ..common
         },
+        MountSource::Anonymous => {
+            DockerMount { typ: Some(MountType::VOLUME), volume_options: Some(made_by(labels)), ..common }
+        }
         MountSource::Remote { name, driver, options } => DockerMount {
             typ: Some(MountType::VOLUME),
             source: Some(name.clone()),

@@ -185,6 +185,7 @@ mod tests {
                 env: BTreeMap::new(),
                 labels: serde_json::from_value(labels.clone()).unwrap(),
                 files: None,
+                data: Default::default(),
                 devices: vec!["site.example/card=0".into()],
                 networks: Vec::new(),
                 spec: Arc::new(spec),
@@ -210,7 +211,14 @@ mod tests {
         let found = json!({ "Id": "web", "State": { "Status": "created" }, "Config": { "Labels": labels } });
         let remove = async |mut engine: Engine| {
             Arc::get_mut(&mut engine.0).unwrap().docker_api = Some(api.clone());
-            engine.call(EngineCall::Remove { container: "web".into(), keep: None, force: true }).await
+            engine
+                .call(EngineCall::Remove {
+                    container: "web".into(),
+                    keep: None,
+                    force: true,
+                    volumes: agent_core::engine::DiscardVolumes::All,
+                })
+                .await
         };
 
         give_up_during("DELETE", move |_| (200, found.clone()), remove).await;

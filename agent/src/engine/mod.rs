@@ -38,6 +38,7 @@ mod product;
 mod raw;
 mod share;
 mod signalled;
+mod slot_data;
 mod unnoticed;
 mod usage;
 mod verifier;

@@ -258,6 +258,7 @@ mod tests {
             env: Default::default(),
             labels: Default::default(),
             files: None,
+            data: Default::default(),
             devices: Vec::new(),
             networks: Vec::new(),
             spec: Arc::new(ContainerSpec { mounts, ..ContainerSpec::default() }),

@@ -83,6 +83,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         previous_image: None,
         pin: None,
         ids: Vec::new(),
+        data: Default::default(),
         devices: Vec::new(),
         registry: DefaultRegistry::default(),
         node: OURS.node,
@@ -95,6 +96,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         env: spec.env.clone(),
         labels: Labels::of(OURS.cluster, &assignment, 1).render(&assignment),
         files: None,
+        data: Default::default(),
         devices: Vec::new(),
         networks: Vec::new(),
         spec,
@@ -153,7 +155,14 @@ fn the_next_agent_sends_no_second_stop_signal_and_keeps_the_grace() {
         let waited = tokio::time::timeout(Duration::from_secs(1), next.call(stop(60))).await;
         assert!(waited.is_err() && said("SIGTERM ignored") == 1, "{waited:?}");
         assert!(matches!(view(&next, stop(1)).await.status, ContainerStatus::Ended { .. }));
-        next.call(EngineCall::Remove { container: id.clone(), keep: None, force: true }).await.unwrap();
+        next.call(EngineCall::Remove {
+            container: id.clone(),
+            keep: None,
+            force: true,
+            volumes: agent_core::engine::DiscardVolumes::All,
+        })
+        .await
+        .unwrap();
         assert!(!note.exists());
     });
 }
@@ -176,7 +185,14 @@ fn a_container_is_made_started_stopped_and_removed() {
         assert!(matches!(stopped.status, ContainerStatus::Ended { .. }), "{stopped:?}");
         assert_eq!(view(&engine, stop).await.status, stopped.status);
         assert_eq!(
-            engine.call(EngineCall::Remove { container: id.clone(), keep: None, force: true }).await,
+            engine
+                .call(EngineCall::Remove {
+                    container: id.clone(),
+                    keep: None,
+                    force: true,
+                    volumes: agent_core::engine::DiscardVolumes::All
+                })
+                .await,
             Ok(OpOutcome::Done)
         );
         assert_eq!(
@@ -184,7 +200,16 @@ fn a_container_is_made_started_stopped_and_removed() {
             EngineErrorKind::NotFound
         );
         assert_eq!(
-            refused(&engine, EngineCall::Remove { container: id, keep: None, force: true }).await,
+            refused(
+                &engine,
+                EngineCall::Remove {
+                    container: id,
+                    keep: None,
+                    force: true,
+                    volumes: agent_core::engine::DiscardVolumes::All
+                }
+            )
+            .await,
             EngineErrorKind::NotFound
         );
     });
@@ -385,7 +410,15 @@ fn logs_of_old_and_new_containers_come_in_order_and_end() {
             }
         }
         assert!(text.starts_with("of the first attempt\nhung\njust removed\n"), "{text}");
-        engine.call(EngineCall::Remove { container: new, keep: None, force: true }).await.unwrap();
+        engine
+            .call(EngineCall::Remove {
+                container: new,
+                keep: None,
+                force: true,
+                volumes: agent_core::engine::DiscardVolumes::All,
+            })
+            .await
+            .unwrap();
         let end = loop {
             match tokio::time::timeout(PATIENCE, frames.recv()).await.unwrap() {
                 Some(LogFrame::Data { .. }) => {}
@@ -518,7 +551,12 @@ fn removed_container_leaves_its_last_lines_and_what_its_diagnosis_printed() {
         diagnose(program(&["/mimic", "--help"]), 5_000).await.unwrap();
         diagnose(DiagnosisBy::Signal("SIGTERM".to_owned()), 1_000).await.unwrap();
         engine
-            .call(EngineCall::Remove { container: id.clone(), keep: Some(attempt), force: true })
+            .call(EngineCall::Remove {
+                container: id.clone(),
+                keep: Some(attempt),
+                force: true,
+                volumes: agent_core::engine::DiscardVolumes::All,
+            })
             .await
             .unwrap();
         let output = said(What::Output);
@@ -561,7 +599,15 @@ fn a_full_heap_is_read_from_the_log_of_a_container_that_lives_on() {
             "{cause:?}"
         );
         assert_eq!(cause.signal, None);
-        engine.call(EngineCall::Remove { container: id, keep: None, force: true }).await.unwrap();
+        engine
+            .call(EngineCall::Remove {
+                container: id,
+                keep: None,
+                force: true,
+                volumes: agent_core::engine::DiscardVolumes::All,
+            })
+            .await
+            .unwrap();
     });
 }
 
@@ -669,7 +715,15 @@ fn events_follow_the_list_and_both_come_again_after_the_engine_was_killed() {
         assert_eq!(next(&mut events, listed).await, 2);
         let ended = view(&engine, EngineCall::Inspect { container: damaged.clone() }).await.status;
         assert!(matches!(&ended, ContainerStatus::Ended { exit, .. } if exit.code == 0), "{ended:?}");
-        engine.call(EngineCall::Remove { container: damaged, keep: None, force: true }).await.unwrap();
+        engine
+            .call(EngineCall::Remove {
+                container: damaged,
+                keep: None,
+                force: true,
+                volumes: agent_core::engine::DiscardVolumes::All,
+            })
+            .await
+            .unwrap();
         watcher.abort();
     });
 }

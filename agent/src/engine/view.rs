@@ -1,10 +1,6 @@
 //! A container as the engine describes it, as a [`ContainerView`].
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    net::Ipv4Addr,
-    time::Duration,
-};
+use std::{collections::HashMap, net::Ipv4Addr, time::Duration};
 
 use agent_core::{
     engine::{ContainerStatus, ContainerView, DISCONNECTED, MAX_CHECK_OUTPUT},
@@ -17,7 +13,9 @@ use bollard::models::{
 };
 use model::{
     container::Protocol,
+    policy::places::clean,
     printable::on_one_line,
+    storage::Storage,
     task::{BoundPort, Exit, Health},
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -50,7 +48,7 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
         image: inspected.image.unwrap_or_default(),
         ports: bound(&ports),
         addresses: addresses(networks),
-        anonymous_volumes: anonymous_volumes(inspected.mounts.unwrap_or_default()),
+        storage: anonymous_volumes(inspected.mounts.unwrap_or_default()),
         cause: None,
         unseen_stop: None,
     })
@@ -75,7 +73,7 @@ pub(super) fn of_listed(listed: ContainerSummary, status: ContainerStatus) -> Op
         image: listed.image_id.unwrap_or_default(),
         ports: Vec::new(),
         addresses: Default::default(),
-        anonymous_volumes: anonymous_volumes(listed.mounts.unwrap_or_default()),
+        storage: anonymous_volumes(listed.mounts.unwrap_or_default()),
         cause: None,
         unseen_stop: None,
     })
@@ -191,12 +189,11 @@ fn addresses(networks: HashMap<String, EndpointSettings>) -> Vec<(String, Ipv4Ad
     addresses
 }
 
-/// The places of the first few volumes that the engine has named, with 64 hexadecimal digits.
-fn anonymous_volumes(mounts: Vec<MountPoint>) -> Box<str> {
+/// The volumes that the engine has named, with 64 hexadecimal digits.
+fn anonymous_volumes(mounts: Vec<MountPoint>) -> Box<Storage> {
     let is_anonymous = |name: &String| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let anonymous = mounts.into_iter().filter(|mount| mount.name.as_ref().is_some_and(is_anonymous));
-    let places: BTreeSet<String> = anonymous.filter_map(|mount| line(&mount.destination?)).collect();
-    places.into_iter().take(3).collect::<Vec<_>>().join(", ").into()
+    let volume = |mount: MountPoint| Some((clean(&mount.destination?), mount.name.filter(is_anonymous)?));
+    Box::new(Storage { volumes: mounts.into_iter().filter_map(volume).collect(), ..Storage::default() })
 }
 
 /// The engine lists a port once per address family.
@@ -221,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_volumes_that_the_engine_has_named_go_with_their_container() {
+    fn only_volumes_that_the_engine_has_named_are_anonymous() {
         let mount = |name: Option<String>, place: &str| MountPoint {
             name,
             destination: Some(place.into()),
@@ -229,7 +226,7 @@ mod tests {
         };
         let mounts =
             vec![mount(Some("db".into()), "/db"), mount(Some("0a".repeat(32)), "/own"), mount(None, "/bind")];
-        assert_eq!(&*anonymous_volumes(mounts), "/own");
+        assert_eq!(anonymous_volumes(mounts).volumes, [("/own".to_owned(), "0a".repeat(32))].into());
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub async fn keep(store: Store, source: Source, place: Place, mut ended: watch::
     }
 }
 
-/// Whether a replica has read this very file. In an image's own `VOLUME` each container has another.
+/// Whether a replica has read this very file. In an image's own `VOLUME` each slot has another.
 fn is_kept_by_replica(store: &Store, source: &Source, place: &Place) -> bool {
     let last = store.last_of_other_slots(source).ok().flatten();
     last.and_then(|last| last.mark).is_some_and(|(mark, _)| mark.ends_with(&marked(place)))

@@ -328,6 +328,10 @@ pub struct SpecFlags {
     /// node starts it; 0: no lease
     #[arg(long, value_name = "DURATION")]
     pub lease: Option<String>,
+    /// Let a single replica start on another node without the data in its node's directories and
+    /// in its anonymous volumes (default: false)
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub movable: Option<bool>,
     /// What happens when the node is lost that has its volume. It needs --lease
     #[arg(long, value_enum, value_name = "WHAT")]
     pub failover: Option<FailoverArg>,
@@ -411,7 +415,7 @@ pub struct SpecFlags {
     /// Such a part of a new replica's requests may be seen to fail by routers while it is watched; 100% = all
     #[arg(long, value_name = "P%", help_heading = "Update")]
     pub update_max_errors: Option<String>,
-    /// How long the replicas of the release before stand by after a start-first update, so that a rollback takes no start; 0 = not; auto, the default, is 10m for those with a published port, a readiness probe or --on-standby
+    /// How long the replicas of the release before stand by after a start-first update, so that a rollback takes no start; 0 = not; auto, the default, is 10m with --on-standby and 0 without
     #[arg(long, value_name = "DURATION", help_heading = "Update")]
     pub update_standby: Option<String>,
     /// What to run in a replica once it stands by, such as stopping its scheduled jobs: exec:PROGRAM ARGUMENT…[,within=5s]; none for none

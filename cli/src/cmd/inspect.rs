@@ -57,7 +57,7 @@ pub fn service(view: &ServiceView, nodes: &Nodes, now: ClusterTime, is_narrowed:
     }
     lines.push(field("template", format!("{} (generation {})", service.template.0, service.generation)));
     if spec.job.is_none() && !is_narrowed {
-        let order = spec.order();
+        let order = spec.order_with(|| view.tasks.iter());
         let first = if order.start_first { "start-first" } else { "stop-first" };
         lines.push(field("order", format!("{first} ({})", order.why)));
     }

@@ -25,7 +25,6 @@ mod tests;
 mod volume;
 
 use std::{
-    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
@@ -129,8 +128,6 @@ struct Known {
     /// By the name in the files, that in the cluster; `None`: the node's own network.
     networks: BTreeMap<String, Option<String>>,
     volumes: BTreeMap<String, volume::Source>,
-    /// The names that volumes without one have got so far, each with the path of its entry.
-    unnamed: RefCell<BTreeMap<String, String>>,
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
     services: BTreeSet<String>,
@@ -369,7 +366,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         notes.remark(&format!("services.{}.restart", short(name, &known.stack)), Verdict::Mapped(how.into()));
     }
     links.iter().for_each(|link| name_as(link, &mut specs));
-    share_volumes(&mut specs, &known.stack, notes);
+    share_volumes(&mut specs, &crons, &known.stack, notes);
     note_needs_without_replicas(&specs, &known.stack, notes);
     let files =
         files.into_iter().filter_map(|file| file.map_err(|file| file.note(&specs, notes)).ok()).collect();
@@ -637,10 +634,13 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
     }
 }
 
-/// Volumes that several containers write to in Compose's world are declared so.
-fn share_volumes(specs: &mut [ServiceSpec], stack: &str, notes: &Notes) {
+/// Marks the volumes that several containers write to in Compose as shared. Crons count as one
+/// writer, because their runs take turns.
+fn share_volumes(specs: &mut [ServiceSpec], crons: &[CronSpec], stack: &str, notes: &Notes) {
     let mut writers: BTreeMap<String, u32> = BTreeMap::new();
+    let mut of_crons = BTreeSet::new();
     for spec in specs.iter() {
+        let is_cron = crons.iter().any(|cron| cron.job.name == spec.name);
         let replicas = match spec.mode {
             Mode::Replicated(count) if spec.template.placement.max_per_node != 1 => count,
             // One on each node, with a volume of its own.
@@ -648,7 +648,8 @@ fn share_volumes(specs: &mut [ServiceSpec], stack: &str, notes: &Notes) {
         };
         for volume in spec.template.container.mounts.iter().filter_map(|mount| mount.exclusive_volume()) {
             // The managers count a service without replicas too: anybody may scale it.
-            *writers.entry(volume.to_owned()).or_default() += replicas.max(1);
+            let takes_turns = is_cron && !of_crons.insert(volume.to_owned());
+            *writers.entry(volume.to_owned()).or_default() += replicas.max(1) - u32::from(takes_turns);
         }
     }
     for (volume, count) in writers.iter().filter(|(_, count)| **count > 1) {

@@ -8,10 +8,9 @@ use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
     item::{FileMode, FileMount},
-    job::OnLost,
     runtime::{LogDriver, Runtime},
     security::{Device, capability_name},
-    service::{FailureAction, RestartCondition, ServiceSpec},
+    service::{FailureAction, ServiceSpec},
 };
 use serde_json::Value;
 
@@ -102,10 +101,6 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         let of_job = own.as_mut().filter(|_| is_awaited || spec.job.is_some()).map(take_job_flags);
         let flagged = own.and_then(|flags| notes.check(&path, own_flags(flags, &spec, &service)));
         let mut spec = flagged.unwrap_or(spec);
-        // A migration that is not to be restarted must not begin anew on another node either.
-        if is_awaited && spec.template.restart.condition == RestartCondition::None {
-            spec.job.get_or_insert_default().on_lost = OnLost::Fail;
-        }
         if let Some(flags) = of_job {
             notes.check(&path, job_flags(flags, spec.job.get_or_insert_default()));
         }

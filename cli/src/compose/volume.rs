@@ -26,14 +26,6 @@ pub(super) fn declared(name: &str, mut section: Section<'_>, known: &Known) -> S
     let options: BTreeMap<String, String> = section.labels("driver_opts").into_iter().collect();
     section.ignore(&[("labels", "volumes get the cluster's labels")]);
     let (source, is_read_only) = MountSource::of_driver(name, driver, options);
-    if let MountSource::Bind(path) = &source {
-        let text = format!(
-            "it is directory {path} of whichever node has the replica, which does not stay there; unless all \
-             nodes share it, constrain its services to one, or use orchctl volume create --directory and \
-             external: true"
-        );
-        section.notes.remark(&section.at("driver_opts"), Verdict::Mapped(text));
-    }
     section.finish();
     (source, is_read_only)
 }
@@ -94,7 +86,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
         ("tmpfs", _) => (MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }), false),
         ("bind", Some(source)) => (bind(source, &path, service), false),
         ("volume", Some(source)) => named(&source, &path, service, known)?,
-        ("volume", None) => (unnamed(&target, &path, service, known), false),
+        ("volume", None) => (MountSource::Anonymous, false),
         ("bind", None) => {
             notes.problem(&format!("{path}.source"), "a bind needs the directory of the node that it mounts");
             return None;
@@ -128,7 +120,7 @@ fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option
         service.notes.remark(path, Verdict::Ignored(text));
     }
     let (source, is_read_only) = match source {
-        None => (unnamed(target, path, service, known), false),
+        None => (MountSource::Anonymous, false),
         Some(source) if source.starts_with('/') => (bind(source.to_owned(), path, service), false),
         Some(source) => named(source, path, service, known)?,
     };
@@ -168,28 +160,4 @@ fn named(source: &str, path: &str, service: &Section<'_>, known: &Known) -> Opti
         return None;
     }
     volume
-}
-
-/// A volume that nobody named is named after its place, so that the next container finds it.
-fn unnamed(target: &str, path: &str, service: &Section<'_>, known: &Known) -> MountSource {
-    let short = service.path.strip_prefix("services.").unwrap_or(&service.path);
-    let place: String =
-        target.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
-    let name = known.scoped(&format!("{short}{place}"));
-    let is_it = |source: &MountSource| match source {
-        MountSource::Volume(other) | MountSource::Remote { name: other, .. } => *other == name,
-        MountSource::Bind(_) | MountSource::Tmpfs(_) | MountSource::DockerApi => false,
-    };
-    let declared = known.volumes.iter().find(|(_, (source, _))| is_it(source));
-    let earlier = known.unnamed.borrow_mut().insert(name.clone(), path.to_owned());
-    if let Some(other) = declared.map(|(key, _)| format!("volumes.{key}")).or(earlier) {
-        let text = format!(
-            "it would be called {name} and have the same files as {other}; write NAME:{target}, with a name \
-             from below volumes:"
-        );
-        service.notes.problem(path, text);
-    }
-    let how = format!("the volume is called {name}, and stays; replicas on one node share it");
-    service.notes.remark(path, Verdict::Mapped(how));
-    MountSource::Volume(name)
 }

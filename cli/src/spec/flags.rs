@@ -32,6 +32,7 @@ pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems)
     }
     container(flags, &mut spec.template.container, problems);
     failover(flags, &mut spec.failover, problems);
+    set(&mut spec.movable, flags.movable);
     restart(flags, &mut spec.template.restart, problems);
     update(flags, &mut spec.update, problems);
     health(flags, &mut spec.template.container, problems);

@@ -3,6 +3,7 @@
 //! The cluster does the work; waiting only looks. So Ctrl-C and `--timeout` end the looking and never the change.
 
 pub mod converge;
+mod pinned;
 
 #[cfg(test)]
 mod tests;
@@ -190,7 +191,10 @@ pub async fn services(
     };
     loop {
         match until(client, index, |event| concerns(event, &ids), &mut look).await? {
-            (views, None) => return Ok(views),
+            (views, None) => {
+                views.iter().filter_map(pinned::notice).for_each(|notice| progress.warn(notice));
+                return Ok(views);
+            }
             (_, Some(steady)) => sleep_until(Some(steady.min(Instant::now() + REFRESH))).await,
         }
     }

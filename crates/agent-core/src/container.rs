@@ -77,8 +77,8 @@ pub(crate) struct Container {
     pub ports: Vec<BoundPort>,
     /// By the engine's names of its networks.
     pub addresses: Vec<(String, Ipv4Addr)>,
-    /// Where it has volumes that its image asked for and that go with it, as a list in words.
-    pub anonymous_volumes: Box<str>,
+    /// What the engine showed of the container's mounts; `None` until the container has run.
+    pub storage: Option<model::storage::Storage>,
 }
 
 impl Container {
@@ -120,7 +120,7 @@ impl Container {
             image: String::new(),
             ports: Vec::new(),
             addresses: Vec::new(),
-            anonymous_volumes: Box::default(),
+            storage: None,
         }
     }
 }

@@ -14,6 +14,7 @@ use model::{
     route::NetworkRoute,
     service::ImagePin,
     session::ImageSource,
+    storage::{SlotData, Storage},
     task::{BoundPort, Exit, Health},
 };
 
@@ -64,6 +65,8 @@ pub enum EngineCall {
         keep: Option<AttemptId>,
         /// Kill it if it runs. Without this, one that has started meanwhile is a conflict.
         force: bool,
+        /// The anonymous volumes to remove with the container.
+        volumes: DiscardVolumes,
     },
     /// Ask a container that is about to be stopped what it does, and keep the answer with its attempt. Answered by
     /// [`OpOutcome::Done`].
@@ -93,6 +96,15 @@ pub enum EngineCall {
     },
 }
 
+/// Which anonymous volumes are removed with a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DiscardVolumes {
+    /// All that the engine made for this container; not those that the container took over.
+    All,
+    /// These, by the engine's names.
+    Only(Vec<String>),
+}
+
 /// Names one attempt for ever.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AttemptId {
@@ -109,7 +121,7 @@ pub struct ContainerRequest {
     pub name: String,
     /// The image to use: a reference by digest, an image id or a tag; `spec.image` is only what the user wrote.
     pub image: String,
-    /// `spec.hostname` with its templates filled in.
+    /// `spec.hostname` with its templates filled in, or the slot's default.
     pub hostname: Option<String>,
     /// `spec.env` with its templates filled in.
     pub env: BTreeMap<String, String>,
@@ -121,6 +133,8 @@ pub struct ContainerRequest {
     pub devices: Vec<String>,
     /// The networks to be in, each made first where it is not there; empty: the engine's default bridge.
     pub networks: Vec<NetworkRoute>,
+    /// The anonymous volumes to mount by name, and what must exist before the container does.
+    pub data: SlotData,
     /// Everything else.
     pub spec: Arc<ContainerSpec>,
 }
@@ -158,8 +172,8 @@ pub struct ContainerView {
     pub ports: Vec<BoundPort>,
     /// Its addresses by the engine's names of its networks; empty while it does not run.
     pub addresses: Vec<(String, Ipv4Addr)>,
-    /// Where it has volumes that its image asked for and that go with it, as a list in words.
-    pub anonymous_volumes: Box<str>,
+    /// The container's anonymous volumes and, while it runs, its network mounts.
+    pub storage: Box<Storage>,
     /// What its log names as the cause, where it ended or was looked at.
     pub cause: Option<Box<Cause>>,
     /// Only in a list, of one that has ended with 0.

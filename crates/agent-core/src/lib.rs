@@ -36,6 +36,7 @@ mod reconcile;
 mod report;
 mod restart;
 mod session;
+mod slot_data;
 pub mod stored;
 mod task;
 #[cfg(test)]

@@ -25,6 +25,7 @@ use crate::{
     labels::{Labels, container_name},
     prepare::Image,
     pulls::Given,
+    slot_data::default_hostname,
     task::{Call, Task},
     traffic::Traffic,
 };
@@ -139,7 +140,7 @@ fn may_be_incomplete(task: &Task, container: &Container) -> bool {
 /// A writer of a volume that somebody else has stopped. That may be `docker restart`, which starts
 /// it again beside the next attempt; unless it is gone by then.
 pub(crate) fn may_come_back(task: &Task) -> Option<&String> {
-    let is_writer = task.spec()?.has_exclusive_volume();
+    let is_writer = task.spec()?.has_exclusive_volume() || task.has_anonymous_volumes();
     let waits = task.current().is_none_or(|(_, container)| container.phase == Phase::Created);
     let was_stopped = |c: &Container| c.phase == Phase::Ended && c.signalled.is_some() && !c.unfit;
     let found = task.containers.iter().find(|(_, c)| was_stopped(c) && c.stop_failures < STOP_TRIES);
@@ -254,7 +255,8 @@ pub(crate) fn engine_call(
             // The engine may still carry out a start that an earlier agent has asked for.
             let may_start =
                 |c: &Container| task.is_wanted() && keep.is_none() && c.stop_failures < STOP_TRIES;
-            EngineCall::Remove { container: container.clone(), force: !known.is_some_and(may_start), keep }
+            let (force, volumes) = (!known.is_some_and(may_start), task.disposable_volumes(container));
+            EngineCall::Remove { container: container.clone(), force, keep, volumes }
         }
         Call::Diagnose { container } => EngineCall::Diagnose {
             container: container.clone(),
@@ -288,7 +290,8 @@ fn attempt(task: &Task, number: u32) -> AttemptId {
 /// What hangs has nothing to tidy up, unless it keeps data.
 fn grace(task: &Task, container: &str) -> Option<Duration> {
     let (spec, container) = (task.spec()?, task.containers.get(container)?);
-    let hangs = task.is_wanted() && container.fitness().0 == Health::Unhealthy && !spec.writes_data();
+    let has_data = spec.writes_data() || task.has_anonymous_volumes();
+    let hangs = task.is_wanted() && container.fitness().0 == Health::Unhealthy && !has_data;
     Some(if hangs { spec.stop_grace().min(HUNG_GRACE) } else { spec.stop_grace() })
 }
 
@@ -302,12 +305,13 @@ fn request(task: &Task, cluster: ClusterId, traffic: &Traffic) -> ContainerReque
     ContainerRequest {
         name: container_name(assignment, task.attempt),
         image: task.prepare.image(assignment),
-        hostname: spec.hostname.as_ref().map(fill),
+        hostname: spec.hostname.as_ref().map(fill).or_else(|| default_hostname(assignment)),
         env: spec.env.iter().map(|(key, value)| (key.clone(), fill(value))).collect(),
         labels: Labels::of(cluster, assignment, task.attempt).render(assignment),
         files: spec.has_files().then_some(task.id),
         devices: assignment.devices.clone(),
         networks: spec.networks.iter().filter_map(|name| traffic.network(name)).cloned().collect(),
+        data: task.slot_data(assignment),
         spec: spec.clone(),
     }
 }

@@ -372,6 +372,9 @@ impl Task {
         if let Some(cause) = &view.cause {
             container.cause = Some((**cause).clone());
         }
+        if view.status != ContainerStatus::Created {
+            container.storage = Some((*view.storage).clone());
+        }
         match &view.status {
             ContainerStatus::Unknown | ContainerStatus::Created => {}
             ContainerStatus::Running { health, check, running_for } => {
@@ -382,7 +385,6 @@ impl Task {
                     container.check.clone_from(check);
                     container.ports.clone_from(&view.ports);
                     container.addresses.clone_from(&view.addresses);
-                    container.anonymous_volumes.clone_from(&view.anonymous_volumes);
                 }
             }
             ContainerStatus::Ended { exit, ran } => {
@@ -655,6 +657,7 @@ impl Task {
 
     /// Brings the observed state in line with the containers.
     pub(crate) fn settle(&mut self, traffic: &Traffic) {
+        self.record_storage();
         if self.leaving || !self.verified || self.observed.state.is_terminal() {
             return;
         }
@@ -671,7 +674,7 @@ impl Task {
             return;
         }
         let (id, (health, why), image) = (id.clone(), container.fitness(), container.image.clone());
-        let (ports, unkept) = (container.ports.clone(), container.anonymous_volumes.clone());
+        let ports = container.ports.clone();
         let hook_failure = container.hook_failure.clone();
         let addresses = self
             .assignment
@@ -696,13 +699,6 @@ impl Task {
             observed.message.clone_from(&why);
         }
         let is_well = matches!(health, Health::None | Health::Healthy);
-        if !unkept.is_empty() && is_well {
-            let last_end = observed.exit.as_ref().map(|exit| format!("last end: {}; ", exit.message));
-            let before = if why.is_empty() { last_end.unwrap_or_default() } else { format!("{why}; ") };
-            observed.message = format!(
-                "{before}{unkept}: the image's VOLUME begins empty after each restart; mount one to keep its data"
-            );
-        }
         if !hook_failure.is_empty() && is_well {
             observed.message = hook_failure.into();
         }

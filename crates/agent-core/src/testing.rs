@@ -35,6 +35,7 @@ pub(crate) fn assignment(task: u64) -> Assignment {
         pin: None,
         ids: Vec::new(),
         registry: DefaultRegistry::default(),
+        data: Default::default(),
         devices: Vec::new(),
         node: NODE,
         node_name: "host".into(),

@@ -266,6 +266,12 @@ impl Agent {
         let Some(what) = self.tasks.get(&id).and_then(|own| self.still_taken(id, own)) else { return Ok(()) };
         if let Some(task) = self.tasks.get_mut(&id) {
             task.observed.message = format!("waits for {what} that another container still has");
+            // The managers stop the replica once the hook's container exists.
+            if task.is_exclusive_hook()
+                && let Some((container, _)) = task.current()
+            {
+                task.observed.container = container.clone();
+            }
         }
         self.starts.release(id);
         self.note_wait(id, now);
@@ -277,10 +283,6 @@ impl Agent {
         fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
             spec.mounts.iter().filter_map(Mount::exclusive_volume)
         }
-        let own = own.assignment.as_ref().filter(|_| !planted::is(Bug::DeviceTakenTwice))?;
-        if own.devices.is_empty() && volumes(&own.container).next().is_none() {
-            return None;
-        }
         let runs = |task: &Task| {
             let starts = matches!(task.op, Some((_, Call::Start { .. })));
             starts
@@ -290,6 +292,13 @@ impl Agent {
                     .any(|container| container.phase == Phase::Running || container.doubted)
         };
         let mut others = self.tasks.iter().filter(|(other, task)| **other != id && runs(task));
+        if others.clone().any(|(_, other)| own.takes_turns_with(other)) {
+            return Some("the data");
+        }
+        let own = own.assignment.as_ref().filter(|_| !planted::is(Bug::DeviceTakenTwice))?;
+        if own.devices.is_empty() && volumes(&own.container).next().is_none() {
+            return None;
+        }
         others.find_map(|(_, task)| match &task.assignment {
             // Nobody knows what a container has whose assignment was lost with the ledger.
             None if own.devices.is_empty() => Some("a volume"),
@@ -538,6 +547,7 @@ fn volumes(spec: &ContainerSpec) -> Vec<String> {
     let name = |mount: &Mount| match &mount.source {
         MountSource::Volume(name) => Some(name.clone()),
         MountSource::Bind(_)
+        | MountSource::Anonymous
         | MountSource::Remote { .. }
         | MountSource::Tmpfs(_)
         | MountSource::DockerApi => None,

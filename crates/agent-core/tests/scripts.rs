@@ -272,7 +272,12 @@ fn command(world: &mut World, words: &[&str]) {
         }
         "destroy" => {
             let container = world.container_of(number(1)).unwrap();
-            let call = agent_core::engine::EngineCall::Remove { container, keep: None, force: true };
+            let call = agent_core::engine::EngineCall::Remove {
+                container,
+                keep: None,
+                force: true,
+                volumes: agent_core::engine::DiscardVolumes::All,
+            };
             world.engine.call(&call, world.now).unwrap();
             world.deliver_events();
         }

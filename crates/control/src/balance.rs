@@ -15,6 +15,7 @@ use store::Store;
 
 use crate::{
     home,
+    local_data::starts_first,
     reconcile::slot::is_healthy,
     scheduler::{Batch, Want, nodes::Nodes, view::built},
     slots,
@@ -51,7 +52,7 @@ pub fn moves(store: &Store) -> Vec<Move> {
     let mut batch = Batch::default();
     let mut moves: Vec<Move> = Vec::new();
     let is_frozen = |node| store.freeze_of(node, store.time()).is_some();
-    for service in store.services().filter(|service| may_move(service)) {
+    for service in store.services().filter(|service| may_move(store, service)) {
         let is_whole = |task: &&Task| task.is_active() && store.is_current(task) && is_healthy(store, task);
         let mut tasks: Vec<&Task> = store.replicas_of_service(service.id).filter(is_whole).collect();
         tasks.sort_by_key(|task| (Reverse(load(&nodes, &standby, service, task.id)), task.slot));
@@ -81,11 +82,11 @@ pub fn moves(store: &Store) -> Vec<Move> {
     moves
 }
 
-fn may_move(service: &Service) -> bool {
+fn may_move(store: &Store, service: &Service) -> bool {
     matches!(service.spec.mode, Mode::Replicated(_))
         && !service.removing
         && service.job.is_none()
-        && service.spec.order().start_first
+        && starts_first(store, service)
         && service.spec.template.placement.spread.is_empty()
         && !slots::is_under_way(service)
 }

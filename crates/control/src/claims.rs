@@ -33,6 +33,7 @@ use store::Store;
 use crate::{
     failover::{self, Target},
     home::{self, Home},
+    local_data::Pin,
     needs,
     pass::{Key, Pass},
     room,
@@ -245,7 +246,9 @@ fn find(pass: &mut Pass<'_>, all: BTreeMap<(ServiceId, Slot), Due>) -> Claims {
             Some(Target::Only(node)) => (Some(node), None),
             Some(Target::AnyBut(peer)) => (None, peer),
             None => match (home::of(store, service, template, slot), slot) {
-                (Home::At { node, .. }, _) | (_, Slot::Node(node)) => (Some(node), None),
+                (Home::At { node, .. } | Home::Pinned(Pin { node, .. }), _) | (_, Slot::Node(node)) => {
+                    (Some(node), None)
+                }
                 (Home::Open { .. }, _) => (None, None),
                 (Home::Unclear { .. } | Home::Apart { .. }, _) => continue,
             },

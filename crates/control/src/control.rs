@@ -345,7 +345,10 @@ impl Control {
         if !self.soft.waiting_for_home.is_empty() {
             // One that is gone may have had some.
             let has_volumes = |id: &ServiceId| {
-                store.service(*id).is_none_or(|it| it.spec.template.container.volumes().next().is_some())
+                self.soft.waiting_for_home.contains(id)
+                    || store
+                        .service(*id)
+                        .is_none_or(|it| it.spec.template.container.volume_names().next().is_some())
             };
             if self.services.keys().chain(self.slots.iter().map(|(service, _)| service)).any(has_volumes) {
                 let waiting = std::mem::take(&mut self.soft.waiting_for_home);

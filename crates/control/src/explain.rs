@@ -25,14 +25,14 @@ use crate::{
     explain_jobs::{cron, job_summary, waiting_cron},
     explain_restarts::{ends_often, failed_successor, failing_since, last_end},
     explain_traffic::{traffic, unfit_certificates, without_ingress},
-    failover, home, lease, loads, needs, order,
+    failover, home, lease, loads, local_data, needs, order,
     reconcile::{
         global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
     room::{Stuck, StuckByNode, stuck_on_all},
     scheduler::view::without_standby,
-    slots,
+    slots, sole_writer,
     update::{hook, message_parts},
     upgrade, volume_backup,
     words::{node_name, slot_name, times, with_cause},
@@ -341,6 +341,10 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
                 format!("is on {node}; its replacement starts on node {}", node_name(store, next))
             }
             Mode::Replicated(_) => home()
+                .or_else(|| {
+                    let times = (ClusterTime(0), store.time());
+                    sole_writer::held(store, service, task.slot, times).map(|held| held.why)
+                })
                 .or_else(|| leased(store, service, task))
                 .or_else(|| {
                     Some(format!(
@@ -447,6 +451,7 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     }));
     lines.extend(needs_what_is_gone(store, service));
     lines.extend(home::reads_apart(store, service));
+    lines.extend(local_data::describe(store, service));
     lines.extend(misplaced(store, service));
     lines.extend(standby(store, service));
     lines.extend(follows_later(store, service));

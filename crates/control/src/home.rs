@@ -22,6 +22,7 @@ use store::Store;
 
 use crate::{
     failover,
+    local_data::{self, Pin},
     reconcile::slot::{is_on_lost_node, is_surplus},
     words::node_name,
     writers::share_a_node,
@@ -34,6 +35,8 @@ pub(crate) enum Home {
     Open { avoid: Vec<NodeId> },
     /// There.
     At { node: NodeId, volume: String },
+    /// On the node that has the directories or anonymous volumes of a single replica.
+    Pinned(Pin),
     /// Several nodes have a volume of that name, or another one than where it ran: nobody knows
     /// which is meant.
     Unclear { nodes: Vec<NodeId>, volume: String, replicas: Replicas },
@@ -57,6 +60,16 @@ fn volumes(template: &TaskTemplate) -> impl Iterator<Item = &str> {
 
 /// The home of a slot whose next container is made by this template.
 pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Home {
+    match of_volumes(store, service, template, slot) {
+        open @ Home::Open { .. } => {
+            local_data::pin(store, service, template, slot).map_or(open, Home::Pinned)
+        }
+        home => home,
+    }
+}
+
+/// The same by the slot's named volumes alone.
+fn of_volumes(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Home {
     let open = Home::Open { avoid: Vec::new() };
     let (Slot::Replica(_), Some(volume)) = (slot, volumes(template).next()) else { return open };
     let first = match service.slots().next() {
@@ -462,6 +475,10 @@ fn left_behind(
 /// Why a declaration cannot take the place of a service's: its constraints exclude the node
 /// that has a replica's data, or it mounts a volume of another node.
 pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<String> {
+    let volume_node = |slot| of_volumes(store, service, &new.template, slot).node();
+    if let Some(why) = local_data::abandoned_by(store, service, new, volume_node) {
+        return Some(why);
+    }
     let tasks = store.replicas_of_service(service.id).filter(|task| task.is_active());
     tasks.into_iter().find_map(|task| {
         let (node, volume) = match of(store, service, &new.template, task.slot) {
@@ -532,6 +549,9 @@ pub(crate) fn is_declared(store: &Store, service: &Service) -> bool {
 /// Whether this task tells where its slot's data is. Without it an older copy or a backup could
 /// pass for the newest data, also if its node is removed only later.
 pub(crate) fn is_known_by(store: &Store, task: &Task) -> bool {
+    if store.service(task.service).is_some_and(|service| local_data::is_record(store, service, task)) {
+        return true;
+    }
     let has_data = |service: &&Service| task.slot != Slot::HOOK && keeps(service, task);
     let Some(service) = store.service(task.service).filter(has_data) else { return false };
     last_of(store, service, &service.spec.template, task.slot).is_some_and(|last| last.id == task.id)
@@ -689,14 +709,24 @@ pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, vol
 pub(crate) fn keeps(service: &Service, task: &Task) -> bool {
     let template = service.template_of(task.template);
     matches!(task.slot, Slot::Replica(_))
-        && template.is_some_and(|template| volumes(template).next().is_some())
+        && (template.is_some_and(|template| volumes(template).next().is_some())
+            || task.pinned_by(service).is_some())
 }
 
 impl Home {
+    /// The node, if there is exactly one.
+    pub(crate) fn node(&self) -> Option<NodeId> {
+        match self {
+            Home::At { node, .. } | Home::Pinned(Pin { node, .. }) => Some(*node),
+            Home::Open { .. } | Home::Unclear { .. } | Home::Apart { .. } => None,
+        }
+    }
+
     /// What a replica waits for that cannot run at home; `None`: it has none.
     pub(crate) fn waits(&self, store: &Store) -> Option<String> {
         match self {
             Home::Open { .. } => None,
+            Home::Pinned(pin) => Some(pin.waits(store)),
             Home::At { node: UNKNOWN_HOME, volume } => Some(unknown(volume)),
             Home::At { node, volume } if store.node(*node).is_none() => Some(format!(
                 "volume {volume} was on node {node}, which was removed; name the node that has it or is to have it: \
@@ -748,10 +778,10 @@ impl Home {
     /// The same, with how long its node has been away; `None` also when that is there, and lacks
     /// something.
     pub(crate) fn waits_since(&self, store: &Store) -> Option<String> {
-        let Home::At { node, .. } = self else { return self.waits(store) };
-        if store.node(*node).is_some_and(|node| node.state == NodeState::Ready) {
+        if self.node().and_then(|node| store.node(node)).is_some_and(|node| node.state == NodeState::Ready) {
             return None;
         }
+        let Home::At { node, .. } = self else { return self.waits(store) };
         let away = store.node(*node).filter(|node| node.state == NodeState::Down);
         let away = away.map(|node| format!(", away for {} s", store.time().since(node.since).as_secs()));
         Some(self.waits(store)? + &away.unwrap_or_default())

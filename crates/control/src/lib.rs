@@ -9,7 +9,7 @@
 //! Nothing is moved for balance unless somebody asks for that ([`moves`]).
 //!
 //! Read in this order: [`plan`], `control`, `pass`, `slots`, `reconcile/`, `update/` with `fetches`,
-//! `scheduler/`, `claims`, `standby`, `cron` with [`schedule`], then the small ones: `restart`,
+//! `scheduler/`, `home`, `local_data`, `sole_writer`, `claims`, `standby`, `cron` with [`schedule`], then the small ones: `restart`,
 //! `enforce`, `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, `upgrade`, [`certificates`],
 //! [`failover`], `explain` with `words`, `counted`, [`liveness`].
 
@@ -31,6 +31,7 @@ mod host_ports;
 mod lease;
 pub mod liveness;
 mod loads;
+mod local_data;
 mod needs;
 mod order;
 mod pass;
@@ -44,6 +45,7 @@ pub mod routes;
 pub mod schedule;
 mod scheduler;
 mod slots;
+mod sole_writer;
 mod stack;
 mod standby;
 mod unready;
@@ -65,11 +67,13 @@ pub use host_ports::{
 };
 pub use liveness::Liveness;
 pub use loads::migrates;
+pub use local_data::prevents_move;
 pub use needs::{circle as needs_in_a_circle, missing as missing_need};
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
 pub use reconcile::global::wants as wants_global;
 pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};
+pub use sole_writer::slot_data;
 pub use volume_backup::{
     backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
 };

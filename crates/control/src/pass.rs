@@ -23,14 +23,16 @@ use crate::{
     enforce, failover,
     fetches::Fetches,
     home::{self, Home},
-    lease, loads, needs, order,
+    lease, loads,
+    local_data::{self, Pin},
+    needs, order,
     plan::{IdSource, MAX_DECISIONS},
     reports::FirstReports,
     restart::{self, was_rejected_for},
     room::StuckByNode,
     scheduler::{Batch, Want, nodes::Nodes, place_restart},
     slots::SLACK,
-    stack, standby, upgrade, words, writers,
+    sole_writer, stack, standby, upgrade, words, writers,
 };
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.
@@ -466,6 +468,10 @@ impl Pass<'_> {
             }
             return Err(PendingReason { message: held.why, ..PendingReason::default() });
         }
+        if let Some(message) = self.other_writer(fill) {
+            self.soft.waiting_for_home.insert(fill.service.id);
+            return Err(PendingReason { message, ..PendingReason::default() });
+        }
         let home = home::of(self.store, fill.service, template, fill.slot);
         let has_volumes =
             template.container.volumes().next().is_some() && matches!(fill.slot, Slot::Replica(_));
@@ -482,9 +488,22 @@ impl Pass<'_> {
         }
         let place = place?;
         self.after_moves.clear();
-        self.placed_with_volumes.extend(has_volumes.then_some(fill.service.id));
+        let is_job_with_volume =
+            fill.service.job.is_some() && template.container.volume_names().next().is_some();
+        self.placed_with_volumes.extend((has_volumes || is_job_with_volume).then_some(fill.service.id));
         standby::count_again(self, fill.service);
         Ok(place)
+    }
+
+    /// Why a task has to wait for another container that may write to its data.
+    fn other_writer(&mut self, fill: &Fill<'_>) -> Option<String> {
+        let is_placed = |other: &Service| self.placed_with_volumes.contains(&other.id);
+        if let Some(why) = sole_writer::other_job(self.store, fill.service, is_placed) {
+            return Some(why);
+        }
+        let held = sole_writer::held(self.store, fill.service, fill.slot, (self.began, self.now))?;
+        held.until.into_iter().for_each(|until| self.wake(until, Key::Slot(fill.service.id, fill.slot)));
+        Some(held.why)
     }
 
     /// Whether this plan has placed a task with which a replica of this template has to be.
@@ -505,8 +524,9 @@ impl Pass<'_> {
         avoid: &[NodeId],
     ) -> Place {
         let only = match (home, fill.slot) {
-            (Home::At { node, .. }, _) => Some(*node),
+            (Home::At { node, .. } | Home::Pinned(Pin { node, .. }), _) => Some(*node),
             (_, Slot::Node(node)) => Some(node),
+            (Home::Open { .. }, Slot::HOOK) => sole_writer::hook_node(self.store, fill.service, template),
             (Home::Open { .. }, Slot::Replica(_)) => None,
             (Home::Unclear { .. } | Home::Apart { .. }, _) => {
                 let message = home.waits(self.store).unwrap_or_default();
@@ -532,6 +552,8 @@ impl Pass<'_> {
         let before = fill.previous.and_then(|task| task.node).filter(|node| !avoid.contains(node));
         let near = before
             .filter(|node| !hook && self.fetches.has(fill.service, *node) && self.may_stay(fill, *node));
+        let with_volumes = local_data::preferred_node(self.store, fill.service, fill.slot);
+        let near = with_volumes.filter(|node| !avoid.contains(node)).or(near);
         let near = near.or_else(|| self.node_that_ran(fill, avoid));
         claims::hold(self, want, template);
         let ids = &mut self.ids;

@@ -15,7 +15,7 @@ use planted::Bug;
 use store::Store;
 
 use crate::{
-    home, lease,
+    home, lease, local_data,
     pass::{Key, Pass},
     plan::MAX_DECISIONS,
     reconcile::slot::{SlotTasks, is_left_behind, node_of},
@@ -61,6 +61,7 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
 
 /// Stops and forgets the tasks of a removed service, then the service. Returns whether the plan was full before the end.
 pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
+    pass.decisions.extend(local_data::remember(pass.store, service));
     let (mut tasks, mut kept) = (0, None);
     for task in pass.store.tasks_of_service(service.id) {
         if pass.is_full() {

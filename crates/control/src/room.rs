@@ -18,6 +18,7 @@ use store::Store;
 use crate::{
     claims, enforce,
     home::{self, Home},
+    local_data::{self, Pin},
     needs,
     pass::Pass,
     reconcile::slot::{fits_nowhere, node_of},
@@ -106,7 +107,7 @@ pub(crate) fn stuck_on_all<'s>(
         let Some(template) = service.template_of(version) else { continue };
         nodes.release(task.id);
         let home = home::of(store, service, template, task.slot);
-        let only = if let Home::At { node, .. } = &home { Some(*node) } else { None };
+        let only = home.node();
         let want = Want { service, version, only, avoid: &[], hook: false };
         let why = match home {
             _ if runs_once(service) => {
@@ -114,6 +115,10 @@ pub(crate) fn stuck_on_all<'s>(
             }
             Home::At { node, volume } if node == id => {
                 format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
+            }
+            Home::Pinned(pin) if pin.node == id => {
+                let unpin = local_data::how_to_unpin(&service.spec.name);
+                format!("{} is on this node; to move without this data: {unpin}", pin.data)
             }
             _ if let Some(needed) = needs::missing(store, service)
                 .filter(|_| task.observed.is_healthy() || !task.may_have_container()) =>
@@ -269,7 +274,7 @@ pub(crate) fn is_in_the_way(store: &Store, service: &Service, old: &Task) -> boo
         let active = || store.replicas_of_service(needed.id).filter(|task| task.is_active());
         let Some(first) = active().next().filter(|_| active().all(fits_nowhere)) else { return false };
         let home = home::of(store, needed, &needed.spec.template, first.slot);
-        !matches!(home, Home::At { node: at, .. } if at != node.id)
+        home.node().is_none_or(|at| at == node.id)
             && !fit_without(store, &[needed], node, |_| false)
             && fit_without(store, &[needed, service], node, |task| task.id == old.id)
     })
@@ -364,7 +369,9 @@ fn has_place_for(
 ) -> bool {
     let want = Want { service, version, only: None, avoid: &[], hook: false };
     match home::of(store, service, template, slot) {
-        Home::At { node, .. } => store.node(node).is_some() && lack(nodes, want, node).is_none(),
+        Home::At { node, .. } | Home::Pinned(Pin { node, .. }) => {
+            store.node(node).is_some() && lack(nodes, want, node).is_none()
+        }
         Home::Open { .. } => fits(nodes, want),
         Home::Unclear { .. } | Home::Apart { .. } => false,
     }

@@ -20,6 +20,7 @@ use model::{
 use crate::{
     enforce,
     home::{self, Home},
+    local_data::{Pin, starts_first},
     pass::{Key, Pass},
     reconcile::slot::{SlotTasks, has_engine, is_healthy, node_of},
     room,
@@ -38,7 +39,10 @@ pub(crate) fn park(pass: &mut Pass<'_>, service: &Service, old: &Task, successor
     let Some(template) = service.template_of(old.template) else { return false };
     // What a rollback leaves is not wanted back.
     let returns = service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
+    // On one node, the two would go on writing to the slot's anonymous volumes.
+    let shares_volumes = old.node == successor.node && !old.storage().volumes.is_empty();
     let keeps = !returns
+        && !shares_volumes
         && service.spec.keeps_standby_of(&template.container)
         && is_healthy(pass.store, old)
         && has_connections(pass, service, service.spec.update.parallelism.into())
@@ -108,7 +112,7 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     }
     // A rollback brings back the order too; only with `auto` can it recall one beside the other.
     let may_be_recalled = service.spec.update.order != UpdateOrder::StopFirst && pass.store.is_current(task);
-    if !service.spec.order().start_first && !may_be_recalled {
+    if !starts_first(pass.store, service) && !may_be_recalled {
         return Err("its service stops a replica before it starts the next".into());
     }
     let contents = |version| service.template_of(version);
@@ -232,7 +236,7 @@ pub(crate) fn make_room_ahead(
 ) -> bool {
     let Some(template) = service.template_of(version) else { return false };
     let only = match home::of(pass.store, service, template, slot) {
-        Home::At { node, .. } => Some(node),
+        Home::At { node, .. } | Home::Pinned(Pin { node, .. }) => Some(node),
         Home::Open { .. } => None,
         Home::Unclear { .. } | Home::Apart { .. } => return false,
     };

@@ -19,6 +19,7 @@ use store::Store;
 
 use crate::{
     home::{self, Home},
+    local_data::Pin,
     reconcile::slot::{has_ended_for_good, node_of},
     slots,
 };
@@ -49,7 +50,8 @@ pub(crate) fn awaited_node<'a>(store: &'a Store, service: &Service, slot: Slot) 
         store.has_outdated_agent(node) && node.state == NodeState::Ready && template.placement.admits(node)
     };
     match (slot, home::of(store, service, template, slot)) {
-        (Slot::Node(node), _) | (Slot::Replica(_), Home::At { node, .. }) => {
+        (Slot::Node(node), _)
+        | (Slot::Replica(_), Home::At { node, .. } | Home::Pinned(Pin { node, .. })) => {
             store.node(node).filter(is_awaited)
         }
         (Slot::Replica(_), Home::Open { .. }) => store.nodes().find(is_awaited),

@@ -83,7 +83,11 @@ fn other_writer<'s>(
         let mut had = old.into_iter().flat_map(in_use).chain(cron);
         share_a_node(store, other, new) && !(has_it && had.any(|own| share_a_node(store, other, own)))
     };
-    let is_other = |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other);
+    // A job takes turns with the runs of crons; see `sole_writer`.
+    let takes_turns =
+        |other: &Service| new.job.is_some() && other.job.as_ref().is_some_and(|job| job.cron.is_some());
+    let is_other =
+        |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other) && !takes_turns(other);
     let writes_there = |spec: &ServiceSpec| writes(&spec.template, volume) && is_new(spec);
     let meets = |other: &&Service| match is_return {
         true => writes_there(&other.spec),
@@ -92,7 +96,6 @@ fn other_writer<'s>(
         }
     };
     let service = store.services().filter(is_other).find(meets).map(|other| ("service", &*other.spec.name));
-    // Jobs may be timed so that they never meet; a service is always there.
     let crons = store.crons().filter(|_| new.job.is_none()).map(|cron| &cron.spec);
     // A stack changes its crons last, and its file was judged as a whole.
     let stack = new.labels.get(NAMESPACE);
@@ -113,7 +116,7 @@ pub fn writers_meeting_on(store: &Store, changed: &Node) -> Vec<Problem> {
     for (kind, name, spec) in &there {
         for volume in spec.template.container.mounts.iter().filter_map(Mount::exclusive_volume) {
             let meets = |other: &ServiceSpec| {
-                // Jobs may be timed so that they never meet.
+                // Jobs take turns.
                 (spec.job.is_none() || other.job.is_none())
                     && writes(&other.template, volume)
                     && !share_a_node(store, spec, other)

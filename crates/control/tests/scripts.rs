@@ -429,6 +429,20 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let message = "routers saw 31 of 60 requests fail".to_owned();
             tell(world.commit(Command::NoteFault { task, release, message }).0, output);
         }
+        // What its agent has found at /data.
+        ["stores", task, what] => {
+            let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
+            let mut storage = slot_data(world, task).storage;
+            match *what {
+                "network" => storage.network = ["/data".to_owned()].into(),
+                _ => drop(storage.volumes.entry("/data".into()).or_insert(format!("of-t{}", task.0))),
+            }
+            world.report(task, |observed| observed.storage = Some(Box::new(storage)));
+        }
+        ["slot-data", task] => {
+            let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
+            writeln!(output, "  {:?}", slot_data(world, task)).expect("text");
+        }
         ["report", task, state, ..] => report(world, task, state, line, at),
         // Its container ended so, and the next one runs.
         ["restarted", task, rest @ ..] => {
@@ -496,12 +510,17 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
     }
 }
 
+/// What a task's agent is told when the task is new.
+fn slot_data(world: &World, task: TaskId) -> model::storage::SlotData {
+    let task = world.store.task(task).expect("a known task");
+    control::slot_data(&world.store, world.service(task.service), task)
+}
+
 /// A service without options.
 fn plain(name: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     spec.update.monitor = Duration::ZERO;
     spec.update.order = UpdateOrder::StopFirst;
-    // As if it had a published port.
     spec.update.standby = Some(spec.update.standby_time());
     spec.template.container.image = "app:1".into();
     spec.template.container.drain = Some(Duration::ZERO);
@@ -571,6 +590,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
     match key {
         "replicas" => spec.mode = Mode::Replicated(value.parse().expect(at)),
         "connections" => spec.connections = value.parse().expect(at),
+        "movable" => spec.movable = true,
         "global" => spec.mode = Mode::Global,
         // Of the release, not of the declaration.
         "skips" => {}
@@ -673,6 +693,10 @@ fn report(world: &mut World, task: &str, state: &str, line: &str, at: &str) {
         (observed.state, observed.health) = match state {
             "running" => (TaskState::Running, Health::None),
             "preparing" => (TaskState::Preparing, Health::None),
+            "created" => {
+                observed.container = format!("container of {id}");
+                (TaskState::Starting, Health::None)
+            }
             "starting" => (TaskState::Running, Health::Starting),
             "unhealthy" => (TaskState::Running, Health::Unhealthy),
             "unready" => (TaskState::Running, Health::Unready),
@@ -756,6 +780,12 @@ fn text(world: &World, decision: &Decision) -> String {
             format!("rollout {}: {:?}{whole}{message}", name(service), rollout.state)
         }
         Decision::RollBack { service, reason, .. } => format!("roll back {}: {reason}", name(service)),
+        Decision::SetFormerHome { home, .. } => match home {
+            Some(home) => {
+                format!("remember {:?} of {} on {}", home.directories, home.service, host(&home.node))
+            }
+            None => "forget the former home".into(),
+        },
         Decision::DropService { service, .. } => format!("drop service {}", name(service)),
         Decision::EndJob { .. } | Decision::RemoveJob { .. } | Decision::RunCron { .. } => {
             jobs::text(world, decision)

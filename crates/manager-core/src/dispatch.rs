@@ -236,6 +236,7 @@ impl Manager {
             ids: Vec::new(),
             registry: self.store.default_registry(),
             devices: task.devices.clone(),
+            data: control::slot_data(&self.store, service, task),
             node,
             node_name: self.store.node(node)?.facts.hostname.clone(),
         })

@@ -373,6 +373,7 @@ fn subject(decision: &Decision) -> Change {
         | Decision::RollBack { service, .. }
         | Decision::EndJob { service, .. }
         | Decision::RemoveJob { service, .. }
+        | Decision::SetFormerHome { service, .. }
         | Decision::DropService { service, .. } => Change::Service(*service),
         Decision::AssignTask { id, .. }
         | Decision::ExplainPending { id, .. }

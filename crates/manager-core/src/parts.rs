@@ -102,6 +102,7 @@ mod tests {
             pin: Some(ImagePin::Digest("d".repeat(200))),
             ids: vec!["i".repeat(71); MAX_IDS],
             registry: DefaultRegistry::default(),
+            data: Default::default(),
             devices: Vec::new(),
             node: NodeId(u64::MAX),
             node_name: "n".repeat(255),

@@ -21,7 +21,9 @@ fn bytes_of(observed: &Observed) -> usize {
     let texts = [&*observed.container, &observed.image, &observed.message].into_iter();
     let texts =
         texts.chain(observed.attempts.iter().map(|it| &*it.container)).chain(exits.map(|it| &*it.message));
-    texts.map(|text| text.len() + NUMBERS).sum::<usize>()
+    let storage = observed.storage.iter();
+    let mounts = storage.flat_map(|it| it.volumes.keys().chain(it.volumes.values()).chain(&it.network));
+    texts.chain(mounts.map(String::as_str)).map(|text| text.len() + NUMBERS).sum::<usize>()
         + (observed.ports.len() + observed.addresses.len()) * NUMBERS
 }
 
@@ -71,14 +73,22 @@ impl Manager {
 
     /// Keeps what is new of a node's own tasks.
     pub(crate) fn take_reports(&mut self, connection: u64, reports: Vec<TaskReport>) {
+        let is_upgrading = !self.runs_one_version();
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
-        for TaskReport { task: id, observed } in reports {
+        for TaskReport { task: id, mut observed } in reports {
             let Some(task) = self.store.task(id).filter(|task| task.node == Some(session.node)) else {
                 continue;
             };
             session.known.insert(id);
             if task.observed.state.is_terminal() || bytes_of(&observed) > MAX_REPORTS {
                 continue;
+            }
+            session.withheld.remove(&id);
+            // An older manager would skip the field, and hold another state than the leader.
+            if is_upgrading && observed.storage != task.observed.storage {
+                session.withheld.insert(id, observed.clone());
+                self.sessions.withholding.insert(connection);
+                observed.storage.clone_from(&task.observed.storage);
             }
             if !task.is_changed_by(&observed) && !session.observing {
                 session.reports.remove(&id);
@@ -123,6 +133,14 @@ impl Manager {
 
     /// One entry per node is on its way at a time; what comes meanwhile is folded into the next.
     pub(crate) fn propose_reports(&mut self) {
+        if !self.sessions.withholding.is_empty() && self.runs_one_version() {
+            for connection in std::mem::take(&mut self.sessions.withholding) {
+                let session = self.sessions.by_connection.get_mut(&connection);
+                let withheld = session.into_iter().flat_map(|session| std::mem::take(&mut session.withheld));
+                let reports = withheld.map(|(task, observed)| TaskReport { task, observed }).collect();
+                self.take_reports(connection, reports);
+            }
+        }
         if self.sessions.reporting.is_empty() || self.space == SpaceState::Exhausted {
             return;
         }

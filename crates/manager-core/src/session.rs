@@ -104,6 +104,8 @@ pub(crate) struct Session {
     pub(crate) known: BTreeSet<TaskId>,
     /// Transitions that are not in the log yet, folded per task.
     pub(crate) reports: BTreeMap<TaskId, Observed>,
+    /// Reports that were logged without their storage, because the managers' versions differ.
+    pub(crate) withheld: BTreeMap<TaskId, Observed>,
     pub(crate) observing: bool,
     pub(crate) facts: Option<Facts>,
     pub(crate) recording: bool,
@@ -157,6 +159,8 @@ pub(crate) struct Sessions {
     pub(crate) by_node: BTreeMap<NodeId, u64>,
     /// Connections with something to record.
     pub(crate) reporting: BTreeSet<u64>,
+    /// Connections with [withheld](Session::withheld) reports.
+    pub(crate) withholding: BTreeSet<u64>,
     silent_until: BTreeSet<(Instant, u64)>,
     rivals: BTreeMap<NodeId, Rival>,
     doubles: BTreeMap<NodeId, Double>,
@@ -224,6 +228,7 @@ impl Manager {
             state: State::Opening,
             known: BTreeSet::new(),
             reports: BTreeMap::new(),
+            withheld: BTreeMap::new(),
             observing: false,
             facts: None,
             recording: false,

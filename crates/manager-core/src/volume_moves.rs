@@ -375,6 +375,12 @@ impl Manager {
                     service.spec.template.container.volumes().collect::<Vec<_>>().join(", ")
                 ))
             }
+            Mode::Replicated(1)
+                if secondary.is_none()
+                    && let Some(why) = control::prevents_move(&self.store, service) =>
+            {
+                Err(why)
+            }
             Mode::Replicated(count) => Ok((service.id, count)),
             Mode::Global => Err(format!(
                 "service {} runs on every node, with a volume {volume} on each",

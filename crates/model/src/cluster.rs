@@ -26,6 +26,7 @@ use crate::{
     sealed::{DataKeys, KeyId, Sealed},
     share::Share,
     silence::Silence,
+    storage::FormerHome,
     time::ClusterTime,
     volume::Volume,
 };
@@ -421,9 +422,17 @@ pub struct Cluster {
     /// Whose the removed services and crons were that a grant, deploy token or binding still names.
     #[serde(default, skip_serializing_if = "none_of")]
     pub former_owners: Arc<Vec<FormerOwner>>,
+    /// Where removed services left their directories, oldest first.
+    #[serde(default, skip_serializing_if = "none_of")]
+    pub former_homes: Arc<Vec<FormerHome>>,
 }
 
 impl Cluster {
+    /// Where a removed service of this name left its directories.
+    pub fn former_home(&self, service: &str) -> Option<&FormerHome> {
+        self.former_homes.iter().find(|home| home.service == service)
+    }
+
     /// Whether a grant, a deploy token or a binding is for exactly this name of a service.
     pub fn has_rights_for(&self, name: &str) -> bool {
         let grants = |Policy { spec, .. }: &Policy| {

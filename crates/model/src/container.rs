@@ -142,6 +142,7 @@ impl ContainerSpec {
         self.mounts.iter().filter(|mount| !mount.cache).filter_map(|mount| match &mount.source {
             MountSource::Volume(name) => Some(name.as_str()),
             MountSource::Bind(_)
+            | MountSource::Anonymous
             | MountSource::Remote { .. }
             | MountSource::Tmpfs(_)
             | MountSource::DockerApi => None,
@@ -152,7 +153,10 @@ impl ContainerSpec {
     pub fn volume_names(&self) -> impl Iterator<Item = &str> {
         self.mounts.iter().filter_map(|mount| match &mount.source {
             MountSource::Volume(name) | MountSource::Remote { name, .. } => Some(name.as_str()),
-            MountSource::Bind(_) | MountSource::Tmpfs(_) | MountSource::DockerApi => None,
+            MountSource::Bind(_)
+            | MountSource::Anonymous
+            | MountSource::Tmpfs(_)
+            | MountSource::DockerApi => None,
         })
     }
 
@@ -191,9 +195,11 @@ impl ContainerSpec {
         Some(after).filter(|after| !after.is_zero())
     }
 
-    /// Whether it keeps data that is there after its end.
+    /// Whether the container writes to a mount that other replicas on its node would share.
     pub fn writes_data(&self) -> bool {
-        let keeps = |mount: &Mount| !matches!(mount.source, MountSource::Tmpfs(_) | MountSource::DockerApi);
+        let keeps = |mount: &Mount| {
+            !matches!(mount.source, MountSource::Anonymous | MountSource::Tmpfs(_) | MountSource::DockerApi)
+        };
         let writes = |mount: &Mount| !mount.read_only && keeps(mount);
         self.mounts.iter().any(writes)
     }
@@ -247,6 +253,8 @@ pub enum MountSource {
     Bind(String),
     /// A named volume of the node's engine, created on demand.
     Volume(String),
+    /// A volume without a name. Each slot has its own, as for an image's `VOLUME`.
+    Anonymous,
     /// A volume that is no directory of the node, such as one on an NFS server: each node that has a
     /// replica mounts it, and it keeps no replica where it is.
     Remote {
@@ -332,10 +340,11 @@ pub struct Mount {
     /// Read-only.
     #[serde(default)]
     pub read_only: bool,
-    /// A volume whose contents may be lost: its replica moves to other nodes without them.
+    /// A volume whose contents may be lost: its replica moves to other nodes without them. An
+    /// anonymous cache is new in each container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cache: bool,
-    /// A volume that several containers of a node may write to at once.
+    /// Several containers may write to this volume or directory at once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
 }

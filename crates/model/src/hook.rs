@@ -42,8 +42,9 @@ impl Hook {
     /// The container of the hook, made from that of the release's replicas.
     pub fn container(&self, replica: &ContainerSpec) -> ContainerSpec {
         let mut resources = replica.resources;
-        if replica.volumes().next().is_some() {
-            // It has to run beside the replica that has the volume, whatever room is left there.
+        if replica.volumes().next().is_some() || replica.mounts.iter().any(|it| it.writable_path().is_some())
+        {
+            // The hook has to run on the node with the replica's data, whatever room is left there.
             (resources.cpu_reserve_millis, resources.memory_reserve) = (0, 0);
         }
         ContainerSpec {

@@ -96,6 +96,7 @@ pub mod share;
 pub mod signature;
 pub mod silence;
 pub mod stack;
+pub mod storage;
 pub mod task;
 pub mod template;
 mod text;

@@ -5,9 +5,10 @@ use std::{fmt, str::FromStr, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    container::ContainerSpec,
+    container::{ContainerSpec, MountSource},
     hook::Hook,
     service::{Mode, ServiceSpec, TemplateVersion},
+    task::Task,
     time::ClusterTime,
 };
 
@@ -32,6 +33,11 @@ pub struct Chosen {
     pub start_first: bool,
     /// Why, in words.
     pub why: &'static str,
+}
+
+impl Chosen {
+    const ANONYMOUS_VOLUME: Self =
+        Self { start_first: false, why: "one container at a time writes to the replica's anonymous volume" };
 }
 
 impl ServiceSpec {
@@ -70,11 +76,10 @@ impl ServiceSpec {
         let has_memory = old.resources.memory() > 0;
         // A GPU is too dear to wait for a rollback.
         let has_devices = !old.counted.is_empty();
-        // A worker fetches its work itself: out of every route it would go on with the old code.
-        let is_served = !self.ports.is_empty() || !old.ports.is_empty() || old.probes.readiness.is_some();
+        // Out of every route, a replica still does its scheduled work with the old code.
         let is_asked_for = self.update.standby.is_some() || old.on_standby.is_some();
         !self.update.standby_time().is_zero()
-            && (is_served || is_asked_for)
+            && is_asked_for
             && side_by_side
             && is_safe
             && same_secrets
@@ -89,6 +94,36 @@ impl ServiceSpec {
     /// Caveat: whether the nodes have room for a second replica is not known here. Where they have not, the managers stop
     /// the old one first, as long as `auto` chose and not the user.
     pub fn order(&self) -> Chosen {
+        let (chosen, container) = (self.order_at_any_scale(), &self.template.container);
+        if !chosen.start_first || !self.is_single_replica() {
+            return chosen;
+        }
+        if !self.movable && container.mounts.iter().any(|it| it.source == MountSource::Anonymous && !it.cache)
+        {
+            return Chosen::ANONYMOUS_VOLUME;
+        }
+        if self.update.order == UpdateOrder::Auto && self.ports.is_empty() && container.ports.is_empty() {
+            return Chosen {
+                start_first: false,
+                why: "a single replica without ports would do its work twice",
+            };
+        }
+        chosen
+    }
+
+    /// The same with what the service's `replicas` have reported: only nodes know an image's volumes.
+    pub fn order_with<'t, I: Iterator<Item = &'t Task>>(&self, replicas: impl FnOnce() -> I) -> Chosen {
+        let chosen = self.order();
+        let has_volume = |task: &Task| task.storage().volumes_of(&self.template.container).next().is_some();
+        match chosen.start_first && self.protects_local_data() && replicas().any(has_volume) {
+            true => Chosen::ANONYMOUS_VOLUME,
+            false => chosen,
+        }
+    }
+
+    /// The order without the rules for a single replica. Quotas count by this order, so that entries
+    /// of existing logs keep their verdict.
+    pub(crate) fn order_at_any_scale(&self) -> Chosen {
         let container = &self.template.container;
         let chosen = |start_first, why| Chosen { start_first, why };
         if container.lease.is_some() {
@@ -282,7 +317,7 @@ pub struct UpdatePolicy {
     /// Such a part of a new replica's requests may be seen to fail by routers while it is watched, in percent; 100 = all.
     pub max_errors: Share,
     /// How long the replicas of the release before run on beside the new ones, so that a rollback takes no start; zero = not.
-    /// `None` = 10 min if they have a published port, a readiness probe or an `on_standby` hook, else not.
+    /// `None` = 10 min if they have an `on_standby` hook, else not.
     /// Only where that is safe; see [`ServiceSpec::keeps_standby_of`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standby: Option<Duration>,
@@ -484,11 +519,41 @@ display_as_stored!(RolloutStep);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::container::{Mount, MountSource, PortSpec};
+    use crate::container::{Mount, PortSpec};
     use crate::{
         probe::{Check, Diagnosis, DiagnosisBy, Probe},
         route::IngressPort,
     };
+
+    fn replicated() -> ServiceSpec {
+        ServiceSpec { mode: Mode::Replicated(2), ..ServiceSpec::default() }
+    }
+
+    fn standing_by() -> ServiceSpec {
+        ServiceSpec {
+            update: UpdatePolicy { standby: Some(STANDBY), ..UpdatePolicy::default() },
+            ..replicated()
+        }
+    }
+
+    #[test]
+    fn a_single_replica_stops_first_without_ports_or_with_an_anonymous_volume() {
+        let mut spec = ServiceSpec::default();
+        assert!(!spec.order().start_first);
+        spec.ports.push(IngressPort { published: 80, target: 80, http: None, proxy_protocol: false });
+        assert!(spec.order().start_first);
+        let (source, target) = (MountSource::Anonymous, "/data".into());
+        spec.template.container.mounts.push(Mount {
+            source,
+            target,
+            read_only: false,
+            cache: false,
+            shared: false,
+        });
+        assert!(!spec.order().start_first);
+        assert!(ServiceSpec { movable: true, ..spec.clone() }.order().start_first);
+        assert!(ServiceSpec { mode: Mode::Replicated(2), ..spec }.order().start_first);
+    }
 
     #[test]
     fn a_share_reads_back_and_rounds_to_the_safe_side() {
@@ -504,16 +569,16 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_stands_by_only_if_that_is_asked_for() {
+    fn a_replica_stands_by_only_on_request() {
         let keeps = |change: fn(&mut ServiceSpec)| {
-            let mut spec = ServiceSpec::default();
+            let mut spec = replicated();
             spec.template.container.resources.memory_limit = 1 << 30;
             spec.template.container.probes.liveness = Some(Probe::of(Check::Tcp(80)));
             change(&mut spec);
             spec.keeps_standby_of(&spec.template.container)
         };
         assert!(!keeps(|_| {}));
-        assert!(keeps(|spec| spec.ports.push(IngressPort {
+        assert!(!keeps(|spec| spec.ports.push(IngressPort {
             published: 80,
             target: 80,
             http: None,
@@ -535,29 +600,26 @@ mod tests {
             container
         };
         let keeps = |change: fn(&mut ServiceSpec)| {
-            let mut next = ServiceSpec::default();
+            let mut next = standing_by();
             next.template.container = old();
             change(&mut next);
             next.keeps_standby_of(&old())
         };
         assert!(keeps(|_| {}));
         assert!(keeps(|next| next.template.container.resources.memory_limit = 0));
-        assert!(
-            !ServiceSpec::default().keeps_standby_of(&ContainerSpec::default()),
-            "nobody said how much it needs"
-        );
+        assert!(!standing_by().keeps_standby_of(&ContainerSpec::default()), "nobody said how much it needs");
         assert!(!keeps(|next| next.update.standby = Some(Duration::ZERO)));
         assert!(!keeps(|next| next.update.order = UpdateOrder::StopFirst));
         assert!(!keeps(|next| next.template.container.secrets.push(crate::item::FileMount::default())));
-        let mut joined = ServiceSpec::default();
+        let mut joined = standing_by();
         joined.template.container = ContainerSpec { networks: vec!["db".into()], ..old() };
         assert!(joined.keeps_standby_of(&old()) && joined.keeps_standby_of(&joined.template.container));
-        assert!(!ServiceSpec::default().keeps_standby_of(&joined.template.container), "it left a network");
+        assert!(!standing_by().keeps_standby_of(&joined.template.container), "it left a network");
         let with_config = |name: &str, version| {
             let mount = crate::item::FileMount { name: name.into(), version, ..Default::default() };
             ContainerSpec { configs: vec![mount], ..old() }
         };
-        let mut configured = ServiceSpec::default();
+        let mut configured = standing_by();
         configured.template.container = with_config("site", Some(2));
         assert!(configured.keeps_standby_of(&with_config("site", Some(1))));
         assert!(!configured.keeps_standby_of(&with_config("other", Some(1))), "it gave up a config");
@@ -576,10 +638,10 @@ mod tests {
 
     #[test]
     fn auto_starts_first_only_where_two_replicas_can_live_side_by_side() {
-        let plain = ServiceSpec::default();
+        let plain = replicated();
         assert!(plain.order().start_first);
         let changed = |change: fn(&mut ServiceSpec)| {
-            let mut spec = ServiceSpec::default();
+            let mut spec = replicated();
             change(&mut spec);
             spec.order().start_first
         };
@@ -597,14 +659,14 @@ mod tests {
             shared: false,
         };
         let with = |mount| {
-            let mut spec = ServiceSpec::default();
+            let mut spec = replicated();
             spec.template.container.mounts.push(mount);
             spec.order().start_first
         };
         assert!(!with(mount(false)));
         assert!(with(mount(true)));
         let port = |published| {
-            let mut spec = ServiceSpec::default();
+            let mut spec = replicated();
             let port = PortSpec { target: 80, published, protocol: Default::default() };
             spec.template.container.ports.push(port);
             spec.order().start_first

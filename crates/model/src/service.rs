@@ -149,6 +149,10 @@ pub struct ServiceSpec {
     /// What happens when the node is lost that has its data; `None`: it waits for that node. A change replaces no task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover: Option<Failover>,
+    /// A single replica may start on another node without the data in its node's directories and in
+    /// its anonymous volumes. A change replaces no task.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub movable: bool,
 }
 
 impl ServiceSpec {

@@ -15,6 +15,7 @@ use crate::{
     route::{NetworkRoute, PeerRoute, RouteVersion, ServiceRoute},
     sealed::Clear,
     service::{ImagePin, RestartPolicy, Slot, TemplateVersion},
+    storage::SlotData,
     task::{DesiredState, Observed},
     time::WallTime,
     traffic::ServiceCounts,
@@ -84,6 +85,9 @@ pub struct Assignment {
     /// The node's devices that are the task's own; their CDI specifications say what that means.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
+    /// The data that the task takes over from its slot.
+    #[serde(default, skip_serializing_if = "SlotData::is_default")]
+    pub data: SlotData,
     /// The node, for templates.
     pub node: NodeId,
     /// The node's host name, for templates.
@@ -657,6 +661,7 @@ mod tests {
             pin: None,
             ids: Vec::new(),
             registry: DefaultRegistry::default(),
+            data: Default::default(),
             devices: Vec::new(),
             node: NodeId(1),
             node_name: "host".to_owned(),

@@ -9,6 +9,7 @@ use crate::{
     id::{Generation, NodeId, ServiceId, TaskId},
     route::NetworkAddress,
     service::{Service, Slot, TemplateVersion},
+    storage::Storage,
     time::ClusterTime,
 };
 
@@ -193,6 +194,9 @@ pub struct Observed {
     /// The container's address in each of the service's networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<NetworkAddress>,
+    /// The replica's anonymous volumes and network mounts; `None` if the replica has written no data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage: Option<Box<Storage>>,
 }
 
 impl Observed {

@@ -454,16 +454,6 @@ fn warnings_name_what_will_hurt() {
     });
     assert_eq!(paths(&warnings), ["template.container.probes.liveness"]);
     assert_eq!(lint(grace(10)), []);
-    let broker = |hostname: Option<&str>| {
-        lint(|spec| {
-            let container = &mut spec.template.container;
-            (container.image, container.hostname) =
-                ("hub.example/rabbitmq:4".into(), hostname.map(Into::into));
-            container.mounts = vec![mount(MountSource::Volume("mq".into()), "/var/lib/rabbitmq")];
-        })
-    };
-    assert_eq!(paths(&broker(None)), ["template.container.hostname"]);
-    assert_eq!(broker(Some("mq")), []);
     assert_eq!(paths(&lint(grace(3))), ["template.container.stop_grace"]);
 }
 

@@ -52,6 +52,14 @@ bugs! {
     DeviceTakenTwice,
     /// A container with a lease is replaced as soon as its node is down.
     LeaseNotAwaited,
+    /// A single replica leaves the node that has its directory.
+    LocalDataIgnored,
+    /// A slot's next task gets new anonymous volumes.
+    VolumesNotInherited,
+    /// A single replica on shared storage is replaced while its node is cut off.
+    SharedWriterReplaced,
+    /// A pre-deploy hook writes to a replica's data while the replica runs.
+    HookBesideReplica,
     /// A change decided on an old view is applied.
     GenerationIgnored,
     /// A read is answered without asking the others who leads.

@@ -124,6 +124,8 @@ pub struct Knobs {
     pub global_releases: bool,
     /// Room is short, services are bound to zones, and nodes change theirs or are paused.
     pub zones: bool,
+    /// A single replica keeps data in a directory, an image's volume or on a file server.
+    pub storage: bool,
     /// Operators ask for balance now and then.
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
@@ -204,6 +206,7 @@ impl Knobs {
             brief_returns: rough && seed % 48 == 7,
             global_releases: matches!(seed % 24, 14 | 15),
             zones: matches!(seed % 96, 15 | 39 | 57 | 81),
+            storage: seed % 6 == 1,
             mixed,
             // Where nothing else happens to nodes, floors are watched.
             drains: if profile == FaultProfile::Calm && upkeep.permille(500) { 400 } else { 0 },
@@ -288,6 +291,7 @@ impl Knobs {
             fault_every_ms: rng.range(1_000, 8_000),
             think_ms: rng.range(300, 2_500),
             mixed: false,
+            storage: false,
             guests: false,
             tokens: false,
             exchanges: false,

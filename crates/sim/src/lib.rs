@@ -56,6 +56,7 @@ mod secrets;
 mod setup;
 mod shrink;
 mod skip;
+mod storage;
 mod trace;
 mod versions;
 mod workload;

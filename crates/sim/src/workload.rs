@@ -28,6 +28,7 @@ use crate::{
     policies::Policies,
     rng::SimRng,
     secrets::Secrets,
+    storage::StorageWorkload,
 };
 
 /// What some services need outside the cluster.
@@ -100,6 +101,8 @@ pub(crate) struct Workload {
     policies: Option<Policies>,
     /// Where there are secrets: which.
     secrets: Option<Secrets>,
+    /// Where a single replica keeps data outside named volumes: what is done to its service.
+    pub(crate) storage: Option<StorageWorkload>,
     /// Steps so far.
     pub(crate) steps: u32,
 }
@@ -129,6 +132,7 @@ impl Workload {
             jobs: knobs.jobs.then(|| Jobs::new(seed)),
             policies: knobs.policies.then(|| Policies::new(seed)),
             secrets: knobs.secrets.then(|| Secrets::new(seed)),
+            storage: knobs.storage.then(|| StorageWorkload::new(seed)),
             steps: 0,
         }
     }
@@ -377,6 +381,7 @@ impl Workload {
             connections: 0,
             aliases: Default::default(),
             failover: None,
+            movable: false,
             needs: if self.tags.is_multiple_of(7) { vec![EXTERNAL.to_owned()] } else { Vec::new() },
             name: name.to_owned(),
             labels: [("tag".to_owned(), tag.to_string())].into(),

@@ -12,6 +12,7 @@ mod exec;
 mod failures;
 mod images;
 mod jobs;
+mod local_data;
 mod logs;
 mod policy;
 mod probes;

@@ -143,7 +143,7 @@ fn good_release_lands_and_bad_ones_go_back_by_themselves_with_what_they_said() {
 fn a_way_back_has_the_former_replicas_again_and_starts_none() {
     let Some(site) = Site::shared("standby") else { return };
     let flags = ["--limit-memory", "64m", "--publish", "published=80,target=8080,http,slow-start=0s"];
-    site.create("web", 2, &[&FLAGS[..], &flags].concat());
+    site.create("web", 2, &[&FLAGS[..], &flags, &["--update-standby", "10m"]].concat());
     let old = site.ids("web");
     let good = site.deploy(MIMIC_2, &[]);
     assert_eq!(good.code, 0, "{}", good.all());

@@ -489,7 +489,11 @@ pub(super) fn competes(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 fn shares_data(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let [own, others] = [one, other].map(|spec| &spec.template.container.mounts);
     let writes = |mount: &&Mount| {
-        !mount.read_only && !matches!(mount.source, MountSource::Tmpfs(_) | MountSource::DockerApi)
+        !mount.read_only
+            && !matches!(
+                mount.source,
+                MountSource::Anonymous | MountSource::Tmpfs(_) | MountSource::DockerApi
+            )
     };
     own.iter().filter(writes).any(|own| others.iter().filter(writes).any(|other| other.source == own.source))
 }

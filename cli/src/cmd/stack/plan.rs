@@ -555,6 +555,11 @@ fn service<'p>(
     };
     let mut spec = on_top(wanted, &present.spec);
     let mut fields = differences(&present.spec, &spec);
+    // Whether a job may be repeated is no reason to repeat it.
+    let is_retry = |field: &Field| field.path == "job.on_lost" || field.path.starts_with("template.restart.");
+    if present.job.as_ref().is_some_and(|job| job.state != JobState::Failed) && fields.iter().all(is_retry) {
+        fields.clear();
+    }
     if is_outdated {
         let (container, image) = (&mut spec.template.container, &wanted.template.container.image);
         (container.image, container.signatures) = (image.clone(), Default::default());
@@ -638,6 +643,7 @@ fn on_top(wanted: &ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
     let mut spec = wanted.clone();
     let before = &present.template.container;
     let container = &mut spec.template.container;
+    container.keep_named_volumes(before);
     if before.has_image(&container.image) {
         container.image.clone_from(&before.image);
         container.signatures.clone_from(&before.signatures);

@@ -104,22 +104,30 @@ fn a_host_name_that_another_service_has_is_told() {
 }
 
 #[test]
-fn a_volume_without_a_name_is_never_another_one() {
-    let said = refusal("image: a:1, volumes: ['a-data:/db', '/data']", "volumes: { a-data: {} }");
-    assert!(said.contains("services.a.volumes[1]: ") && said.contains("volumes.a-data"), "{said}");
-    let said = refusal("image: a:1, volumes: ['/x/y', { target: /x-y }]", "");
-    assert!(said.contains("services.a.volumes[1]: ") && said.contains("services.a.volumes[0]"), "{said}");
-    let said = refusal("image: a:1, volumes: ['/b/c']", "  a-b: { image: a:1, volumes: ['/c'] }");
-    assert!(said.contains("lab_a-b-c"), "{said}");
-    with("image: a:1, volumes: ['/data']", "  b: { image: a:1, volumes: ['/data'] }").unwrap();
+fn a_volume_without_a_name_belongs_to_each_slot() {
+    let stack = with("image: a:1, scale: 3, volumes: ['/data', { target: /work }]", "").unwrap();
+    let spec = &stack.services[0];
+    let sources = spec.template.container.mounts.iter().map(|mount| &mount.source);
+    assert_eq!(Vec::from_iter(sources), [&model::container::MountSource::Anonymous; 2]);
+    assert!(spec.order().start_first);
 }
 
 #[test]
-fn a_volume_that_is_a_directory_of_any_node_is_told() {
-    let volumes = "volumes: { d: { driver_opts: { type: none, o: bind, device: /srv/d } } }";
-    let stack = with("image: a:1, volumes: ['d:/d']", volumes).unwrap();
-    let told = verdict(&stack, "volumes.d.driver_opts");
-    assert!(matches!(told, Verdict::Mapped(text) if text.contains("/srv/d of whichever node")), "{told:?}");
+fn two_crons_take_turns_on_a_volume_and_do_not_share_it() {
+    let keys = "image: a:1, volumes: ['d:/d'], x-orch: { schedule: '0 3 * * *' }";
+    let stack = with(keys, &format!("  b: {{ {keys} }}\nvolumes: {{ d: {{}} }}")).unwrap();
+    assert_eq!(stack.crons.len(), 2);
+    assert!(stack.crons.iter().all(|cron| cron.job.template.container.has_exclusive_volume()));
+}
+
+#[test]
+fn a_migration_is_retried_only_if_its_file_says_so() {
+    let other = "  b: { image: b:1, depends_on: { a: { condition: service_completed_successfully } } }";
+    let retries = |keys: &str| {
+        with(&format!("image: a:1, {keys}"), other).unwrap().services[0].template.restart.max_attempts
+    };
+    assert_eq!((retries(""), retries("restart: unless-stopped")), (None, None));
+    assert_eq!((retries("restart: on-failure"), retries("restart: 'on-failure:5'")), (Some(3), Some(5)));
 }
 
 #[test]
@@ -129,7 +137,7 @@ fn a_migration_that_must_not_begin_twice_does_not_after_its_node_is_lost() {
         let job = with(&format!("image: a:1, {keys}"), top).unwrap().services.remove(0).job.unwrap();
         (job.on_lost, job.deadline.as_secs() / 3600)
     };
-    assert_eq!(policy("", other), (OnLost::RunAgain, 24));
+    assert_eq!(policy("", other), (OnLost::Fail, 24));
     assert_eq!(policy("restart: 'no'", other), (OnLost::Fail, 24));
     assert_eq!(policy("restart: 'no', x-orch: { on-lost: run-again }", other), (OnLost::RunAgain, 24));
     assert_eq!(policy("x-orch: { restart-condition: none }", other), (OnLost::Fail, 24));

@@ -188,7 +188,7 @@ fn view(container: &Container, now: Instant) -> ContainerView {
         image: "sha256:1".into(),
         ports: Vec::new(),
         addresses: vec![("bridge".to_owned(), std::net::Ipv4Addr::new(172, 17, 0, 2))],
-        anonymous_volumes: Box::default(),
+        storage: Default::default(),
         cause: container.cause.clone().map(Box::new),
         unseen_stop: container.ms_after_signal.map(agent_core::engine::UnseenStop::AfterSignal),
     }

@@ -13,7 +13,7 @@ use super::{
     slot::{SlotTasks, has_engine, is_on_lost_node, node_of},
 };
 use crate::{
-    enforce, home,
+    enforce, home, local_data,
     pass::{Fill, Key, Pass},
     reap,
     slots::{self, is_outdated, read, version_for, wants, wants_to_move},
@@ -61,8 +61,9 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
     let has_own_data = (service.spec.mode != Mode::Global && slot != Slot::HOOK)
         && service.spec.template.container.has_exclusive_volume()
         && home::has_data(pass.store, service, slot);
+    let has_local_data = service.spec.mode != Mode::Global && local_data::has_data(pass.store, service, slot);
     // Told to stop, one that has ended for good no longer keeps the slot from its next replica.
-    let ended = tasks.occupant().filter(|_| has_own_data);
+    let ended = tasks.occupant().filter(|_| has_own_data || has_local_data);
     for task in tasks.active.iter().chain(&tasks.replaced).chain(&tasks.standby).chain(&ended) {
         let reason = match (service.spec.mode, node_of(pass.store, task)) {
             _ if slot == Slot::HOOK => "its release is not coming any more".to_owned(),
@@ -81,12 +82,19 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
         (_, Slot::HOOK) => 1,
         // Its data is given up, in the plan that stops it: afterwards nothing tells that it waited.
         (Mode::Replicated(1..), _) if home::waits_for_removed(pass.store, service, slot) => 0,
+        (Mode::Replicated(1), _) if !has_own_data && local_data::is_superseded(pass.store, service, slot) => {
+            0
+        }
         // The next replica with this number begins anew, and does not count as ended already.
-        (Mode::Replicated(_), _) if tasks.occupant().is_some() && !has_own_data => 0,
+        (Mode::Replicated(_), _) if tasks.occupant().is_some() && ended.is_none() => 0,
         (Mode::Replicated(replicas), Slot::Replica(number)) => {
             // An empty slot of a paused release has to know which of them ran last.
             let tasks = if slots::is_paused(service) { reap::MAX_ENDED_PER_SLOT } else { 1 };
-            if has_own_data { tasks } else { replicated::kept_of_surplus(replicas, number) * tasks }
+            if has_own_data || has_local_data {
+                tasks
+            } else {
+                replicated::kept_of_surplus(replicas, number) * tasks
+            }
         }
         // Clients would take it for a slot that is wanted and has failed, at each later change.
         (Mode::Global, Slot::Node(_)) if tasks.occupant().is_some_and(is_left_over) => 0,

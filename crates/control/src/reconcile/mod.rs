@@ -21,7 +21,7 @@ use model::{
 use store::Store;
 
 use crate::{
-    claims, home, order,
+    claims, home, local_data, order,
     pass::{Key, Pass},
     reap, reports,
     slots::{self, wanted, wants},
@@ -99,7 +99,8 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
 pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
     match pass.store.service(id) {
         Some(service) if !service.removing && service.job.is_none() => {
-            let gives_way = home::is_unused(pass.store, service, slot)
+            let gives_way = (home::is_unused(pass.store, service, slot)
+                || local_data::slot_to_resume(pass.store, service).is_some())
                 && replicated::choose(pass.store, service, &pass.soft.silent).is_some();
             if gives_way || slot::is_surplus(service, slot) {
                 return true;

@@ -23,7 +23,7 @@ use model::{
 use store::Store;
 
 use super::slot::{has_engine, is_healthy, is_surplus};
-use crate::home;
+use crate::{home, local_data};
 
 /// Ended tasks of slots that were scaled away stay visible for the first few of them.
 const KEPT_BEYOND: u32 = 5;
@@ -41,7 +41,7 @@ pub(crate) fn choose(store: &Store, service: &Service, silent: &BTreeSet<NodeId>
     let best = match service.spec.template.container.volumes().next().is_some() {
         true => waiting_last(store, service).or_else(|| with_data(store, service))?,
         false if has_surplus(store, service) => best_first(store, service, replicas, silent),
-        false => return None,
+        false => vec![local_data::slot_to_resume(store, service)?],
     };
     let mut kept: BTreeSet<u32> = best.into_iter().take(replicas as usize).collect();
     let free: Vec<u32> =

@@ -40,6 +40,7 @@ use super::{
 };
 use crate::{
     fetches::Fetch,
+    local_data::starts_first,
     pass::{Key, Pass},
     reconcile::slot::is_healthy,
     slots::is_under_way,
@@ -59,7 +60,7 @@ fn patience(service: &Service) -> Duration {
 
 /// What fetching may take of a rollout's time, beside its batches.
 pub(super) fn time(pass: &Pass<'_>, service: &Service) -> Duration {
-    let fetches = pass.fetches.on && !service.spec.order().start_first;
+    let fetches = pass.fetches.on && !starts_first(pass.store, service);
     if fetches && service.spec.update.deadline.is_none() { patience(service) } else { Duration::ZERO }
 }
 
@@ -131,7 +132,7 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     let is_new = || {
         image(old.template) != image(rollout.target) || !fetch.binds(pass.store).into_iter().all(is_mounted)
     };
-    ((!service.spec.order().start_first || standing.needs_its_room) && is_new()).then_some(fetch)
+    ((!starts_first(pass.store, service) || standing.needs_its_room) && is_new()).then_some(fetch)
 }
 
 /// Whether a slot's node is asked for the image once more before its replica is stopped.
@@ -191,7 +192,7 @@ pub(super) fn catch_up(
         // With start-first, the first thing that is done in a slot leaves the old replica there.
         // No slot counts as healthy once the plan has anything for it, even a new reason to wait.
         let serves = standing.healthy || standing.goes.is_some_and(|old| is_healthy(pass.store, old));
-        let stays = service.spec.order().start_first && serves && !standing.good;
+        let stays = starts_first(pass.store, service) && serves && !standing.good;
         let is_left =
             (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot));
         is_left || standing.frozen.is_some()

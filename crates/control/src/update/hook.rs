@@ -1,6 +1,8 @@
 //! The pre-deploy hook of a rollout: created once, waited for, judged.
 //!
-//! Until it has succeeded every slot keeps what it runs, as if the rollout were paused. It is never started beside another
+//! Until it has succeeded every slot keeps what it runs, as if the rollout were paused; only a
+//! replica with the same data stops meanwhile ([`sole_writer`]).
+//! It is never started beside another
 //! hook of its service, and never a second time while nobody knows what became of the first: its node may be down, and then
 //! its time runs out and the rollout fails without a replica having changed. A person who resumes the rollout starts it anew.
 
@@ -20,12 +22,12 @@ use super::{
     standing::Standing,
 };
 use crate::{
-    home::{self, Home},
+    home,
     loads::{self, migrates_until, migration_ends_by},
     order,
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
-    slots, stack, upgrade,
+    slots, sole_writer, stack, upgrade,
     words::{node_name, with_cause},
 };
 
@@ -240,7 +242,13 @@ fn keep(pass: &mut Pass<'_>, service: &Service, task: &Task) {
         Some(node) if pass.store.node(node).is_none() => {
             pass.lose(task, "its node is not in the cluster any more");
         }
-        Some(_) => {}
+        Some(_) => {
+            for replica in sole_writer::in_way_of(pass.store, service, task) {
+                if !pass.has_acted(service.id, replica.slot) {
+                    pass.stop(replica, "the pre-deploy hook writes to the same data");
+                }
+            }
+        }
     }
 }
 
@@ -258,10 +266,7 @@ fn frozen(pass: &Pass<'_>, service: &Service, rollout: &Rollout) -> Option<Clust
 
 /// Where it has to run, for its volumes: also while its service is scaled to 0.
 pub(crate) fn node(store: &Store, service: &Service) -> Option<NodeId> {
-    match home::of(store, service, &service.spec.template, Slot::HOOK) {
-        Home::At { node, .. } => Some(node),
-        Home::Open { .. } | Home::Unclear { .. } | Home::Apart { .. } => None,
-    }
+    home::of(store, service, &service.spec.template, Slot::HOOK).node()
 }
 
 /// What is known of it.

@@ -58,7 +58,9 @@ use planted::Bug;
 use crate::{
     claims, enforce,
     home::{self, Home},
-    lease, needs,
+    lease,
+    local_data::starts_first,
+    needs,
     pass::{Fill, Key, Pass},
     reconcile::slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
     room,
@@ -252,11 +254,15 @@ fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
         let full = node.facts.full_disk().filter(|_| standing.healthy && !is_way_back);
         let lacks = broken.map(|broken| format!("does not meet {broken}"));
         if let Some(lacks) = lacks.or_else(|| full.map(|full| format!("says that {full}")))
-            && let Home::At { node: home, volume } = home::of(pass.store, service, template, standing.slot)
-            && home == node.id
+            && let home = home::of(pass.store, service, template, standing.slot)
+            && home.node() == Some(node.id)
         {
-            let host = &node.facts.hostname;
-            standing.hold_back(service, format!("node {host} has volume {volume} and {lacks}"));
+            let data = match home {
+                Home::At { volume, .. } => format!("volume {volume}"),
+                Home::Pinned(pin) => pin.data.to_string(),
+                Home::Open { .. } | Home::Unclear { .. } | Home::Apart { .. } => continue,
+            };
+            standing.hold_back(service, format!("node {} has {data} and {lacks}", node.facts.hostname));
         }
     }
 }
@@ -389,7 +395,7 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         if (delay || (spares_healthy && standing.healthy)) && !standing.leaves {
             continue;
         }
-        let old = standing.goes.filter(|_| service.spec.order().start_first && !standing.leaves);
+        let old = standing.goes.filter(|_| starts_first(pass.store, service) && !standing.leaves);
         if let Some(at) = old.and_then(|old| unready::may_recover_until(pass, service, old)) {
             pass.wake(at, Key::Service(service.id));
             continue;
@@ -397,7 +403,7 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         let is_worth_keeping = standing.healthy
             || (!standing.is_lost && !standing.leaves && standing.goes.is_some_and(is_coming_back));
         let start_first =
-            service.spec.order().start_first && is_worth_keeping && !is_alone(service, standing);
+            starts_first(pass.store, service) && is_worth_keeping && !is_alone(service, standing);
         if start_first {
             replace(pass, service, standing, true);
         } else if !standing.healthy {

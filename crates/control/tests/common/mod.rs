@@ -282,6 +282,8 @@ impl World {
             };
             if next.state != TaskState::Rejected {
                 next.container = format!("container of {}", task.id);
+                let inherited = control::slot_data(&self.store, self.service(task.service), task).storage;
+                next.storage = (!inherited.is_empty()).then(|| Box::new(inherited));
             }
         }
         (next != task.observed).then_some(next)

@@ -154,7 +154,7 @@ impl Engine {
             image: image_id(),
             ports: Vec::new(),
             addresses: Vec::new(),
-            anonymous_volumes: Box::default(),
+            storage: Default::default(),
             cause: None,
             unseen_stop: None,
         }))

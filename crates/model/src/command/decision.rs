@@ -7,6 +7,7 @@ use crate::{
     id::{CronId, Generation, NodeId, ServiceId, TaskId, TokenId},
     job::JobState,
     service::{Rollout, Slot, TemplateVersion},
+    storage::FormerHome,
     task::{Inheritance, PendingReason},
     time::ClusterTime,
 };
@@ -151,6 +152,13 @@ pub enum Decision {
         expected: Generation,
         /// Why.
         reason: String,
+    },
+    /// Record where a removed service leaves its directories.
+    SetFormerHome {
+        /// The removed service.
+        service: ServiceId,
+        /// `None` forgets the record of the service's name.
+        home: Option<FormerHome>,
     },
     /// Forget a removed service that has no task left.
     DropService {

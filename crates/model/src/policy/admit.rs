@@ -192,7 +192,7 @@ pub(super) fn at_most(spec: &ServiceSpec) -> Option<u64> {
     // Also where a volume makes it stop first all the same: 0.2 counted so, and its log entries
     // must still apply in the same way.
     let is_declared = spec.update.order == UpdateOrder::StartFirst && spec.template.container.lease.is_none();
-    let first = if spec.job.is_none() && (is_declared || spec.order().start_first) {
+    let first = if spec.job.is_none() && (is_declared || spec.order_at_any_scale().start_first) {
         spec.update.parallelism.min(replicas)
     } else {
         0

@@ -115,7 +115,10 @@ impl Judge<'_> {
                 MountSource::Bind(source) if protected(&clean(source), mount.read_only).is_some() => continue,
                 MountSource::Bind(source) => clean(source),
                 MountSource::Remote { name, driver, options } => remote(name, driver, options),
-                MountSource::Volume(_) | MountSource::Tmpfs(_) | MountSource::DockerApi => continue,
+                MountSource::Volume(_)
+                | MountSource::Anonymous
+                | MountSource::Tmpfs(_)
+                | MountSource::DockerApi => continue,
             };
             if self.grants_bind(&path, mount.read_only) {
                 continue;

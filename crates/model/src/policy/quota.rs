@@ -133,7 +133,8 @@ pub fn judge(
             if most > 0 && total > most && after[n] > before[n] {
                 let mut message =
                     format!("all together would have {total} {what}; at most {most} are allowed");
-                let starts_first = changes.iter().any(|(_, new)| covers(new) && new.order().start_first);
+                let starts_first =
+                    changes.iter().any(|(_, new)| covers(new) && new.order_at_any_scale().start_first);
                 if starts_first && rule == "quota.replicas" {
                     message.push_str("; those count that updates start first (--update-order)");
                 }

@@ -278,7 +278,7 @@ fn mounts(problems: &mut Problems, path: &str, mounts: &[Mount]) {
                     format!("{mode:o} is no mode; write an octal number such as 1777")
                 });
             }
-            MountSource::DockerApi => {}
+            MountSource::Anonymous | MountSource::DockerApi => {}
         }
         problems.ensure(targets.insert(target), format!("{path}.target"), || {
             format!("{} is mounted on twice", text::quote(&mount.target))
@@ -373,7 +373,7 @@ pub(super) fn container_bytes(spec: &ContainerSpec) -> usize {
             MountSource::Remote { name, driver, options } => {
                 name.len() + driver.len() + labels_bytes(options)
             }
-            MountSource::Tmpfs(_) | MountSource::DockerApi => 0,
+            MountSource::Anonymous | MountSource::Tmpfs(_) | MountSource::DockerApi => 0,
         };
         source + mount.target.len()
     });

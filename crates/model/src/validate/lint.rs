@@ -17,7 +17,6 @@ pub fn lint_service(spec: &ServiceSpec) -> Vec<Problem> {
     }
     java(&mut problems, container);
     stops(&mut problems, container);
-    rabbitmq(&mut problems, container);
     templates(&mut problems, container);
     tmpfs_modes(&mut problems, container);
     let order = spec.order();
@@ -84,19 +83,6 @@ fn templates(problems: &mut Problems, container: &ContainerSpec) {
             );
             problems.add(format!("template.container.env.{name}"), message);
         }
-    }
-}
-
-/// It keeps its data in a directory that is named after the host.
-fn rabbitmq(problems: &mut Problems, container: &ContainerSpec) {
-    let repository = container.image.rsplit('/').next().and_then(|last| last.split([':', '@']).next());
-    let is_named =
-        container.hostname.is_some() || container.env.keys().any(|key| key.starts_with("RABBITMQ_NODE"));
-    if repository == Some("rabbitmq") && container.has_exclusive_volume() && !is_named {
-        problems.add(
-            "template.container.hostname",
-            "none: each restart has another one, and RabbitMQ then begins without its queues and users",
-        );
     }
 }
 

@@ -130,6 +130,7 @@ pub(super) fn fits_anywhere(service: &Service) -> bool {
             && container.resources.cpu_reserve_millis == 0
             && container.counted.is_empty()
             && container.volumes().next().is_none()
+            && crate::storage::Place::of(container).is_none()
             && placement.constraints.is_empty()
             && placement.max_per_node == 0
     })

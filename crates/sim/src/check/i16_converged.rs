@@ -18,6 +18,7 @@ use super::{
 use crate::{
     engine::{Container, Power, app::Behaviour},
     history::Outcome,
+    storage::Place,
     world::World,
 };
 
@@ -196,6 +197,12 @@ impl World {
                     && node.spec.availability == Availability::Active
                     && node.facts.engine_ok
             };
+            // A replica whose data is on a drained, paused or removed node waits for an operator.
+            let place = Place::of(&template.container);
+            let ran = store.tasks_of_service(service.id).filter(|_| place.is_some()).filter_map(|it| it.node);
+            let former = store.cluster().and_then(|cluster| cluster.former_home(&service.spec.name));
+            let mut homes = ran.chain(former.map(|home| home.node));
+            let free = free && homes.all(|home| store.node(home).is_some_and(takes));
             let stuck = free && sound && !self.waits_for_an_operator(store) && store.nodes().any(takes);
             let what = || {
                 let (time, pending, inherited) = (store.time(), &task.pending, &task.inherited);

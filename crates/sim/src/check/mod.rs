@@ -32,6 +32,8 @@ mod i25_devices;
 mod i26_leases;
 mod i27_rows;
 mod i28_outdated;
+mod i30_local_data;
+mod i31_one_writer;
 mod jobs;
 mod releases;
 mod rotation;
@@ -82,6 +84,7 @@ pub(crate) struct Checks {
     courses: i13_rollouts::Courses,
     events: i18_watch::Events,
     rows: i27_rows::Rows,
+    local_data: Option<i30_local_data::Data>,
     jobs: jobs::Jobs,
     rotation: rotation::Rotation,
     pub(crate) audit: i24_audit::Audits,
@@ -111,6 +114,7 @@ impl Checks {
             courses: i13_rollouts::Courses::default(),
             events: i18_watch::Events::default(),
             rows: i27_rows::Rows::default(),
+            local_data: None,
             jobs: jobs::Jobs::default(),
             rotation: rotation::Rotation::default(),
             audit: i24_audit::Audits::default(),
@@ -243,6 +247,7 @@ impl World {
         }
         self.check_floors(store);
         self.follow_rollouts(store);
+        self.follow_local_data(store);
     }
 
     /// Members that the newest state does not know any more.
@@ -334,6 +339,8 @@ impl World {
                 self.check_slot_doubles(node, happening);
                 self.check_devices(node, happening);
                 self.check_leases(node, happening);
+                self.check_local_data(node, happening);
+                self.check_one_writer(node, happening);
                 self.check_once(happening);
                 self.started(node, happening);
                 self.note_start(node, happening);

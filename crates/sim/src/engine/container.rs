@@ -5,6 +5,7 @@ use std::{net::Ipv4Addr, sync::Arc};
 use agent_core::{engine::ContainerRequest, labels::Labels};
 use model::{
     container::{ContainerSpec, Healthcheck, PortSpec},
+    storage::Storage,
     task::{Exit, Health},
 };
 
@@ -29,6 +30,7 @@ pub(crate) struct Container {
     pub(crate) spec: Arc<ContainerSpec>,
     pub(crate) ports: Vec<PortSpec>,
     pub(crate) devices: Vec<String>,
+    pub(crate) storage: Storage,
     /// Of its own for ever, unlike an engine's.
     pub(crate) address: Ipv4Addr,
     pub(crate) status: Status,
@@ -48,6 +50,7 @@ impl Container {
             Arc::make_mut(&mut spec).healthcheck = None;
         }
         Self {
+            storage: crate::storage::of_container(&id, request),
             id,
             name: request.name.clone(),
             labels: Labels::parse(|key| request.labels.get(key).map(String::as_str)),
@@ -73,6 +76,7 @@ impl Container {
             spec,
             ports: Vec::new(),
             devices: Vec::new(),
+            storage: Storage::default(),
             address: Ipv4Addr::UNSPECIFIED,
             status: Status::Running { since: 0, health: Health::None, run: 1 },
             runs: 1,

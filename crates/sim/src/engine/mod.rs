@@ -235,7 +235,7 @@ impl Container {
             image: self.image.clone(),
             ports,
             addresses: if self.is_live() { vec![("bridge".to_owned(), self.address)] } else { Vec::new() },
-            anonymous_volumes: Box::default(),
+            storage: Box::new(self.storage.clone()),
             cause: None,
             unseen_stop: None,
         })

@@ -9,6 +9,7 @@ use model::{
     id::{Generation, NodeId, ServiceId, TaskId, TokenId},
     node::{Availability, NodeState},
     service::{Mode, Rollout, Service, Slot, UpdateOrder},
+    storage::{FormerHome, MAX_FORMER_HOMES},
     task::{DesiredState, Observed, PendingReason, Task, TaskState},
 };
 
@@ -90,6 +91,7 @@ impl Writer<'_> {
                 self.set_rollout(*service, *expected, rollout)
             }
             Decision::RollBack { service, expected, reason } => self.roll_back(*service, *expected, reason),
+            Decision::SetFormerHome { service, home } => self.set_former_home(*service, home.as_ref()),
             Decision::DropService { service, expected } => self.drop_service(*service, *expected),
             Decision::EndJob { service, expected, state, message } => {
                 self.end_job(*service, *expected, *state, message)
@@ -338,6 +340,18 @@ impl Writer<'_> {
     fn roll_back(&mut self, id: ServiceId, expected: Generation, reason: &str) -> Decided {
         let old = self.service_at(id, expected)?;
         self.return_to_previous(&old, reason)
+    }
+
+    fn set_former_home(&mut self, id: ServiceId, home: Option<&FormerHome>) -> Result<(), Rejection> {
+        let known = self.store.service(id).zip(self.store.cluster());
+        let Some((service, cluster)) = known else { return Ok(()) };
+        let mut cluster = cluster.clone();
+        let homes = std::sync::Arc::make_mut(&mut cluster.former_homes);
+        homes.retain(|former| former.service != service.spec.name);
+        homes.extend(home.cloned());
+        homes.drain(..homes.len().saturating_sub(MAX_FORMER_HOMES));
+        self.put_cluster(cluster);
+        Ok(())
     }
 
     fn drop_service(&mut self, id: ServiceId, expected: Generation) -> Decided {

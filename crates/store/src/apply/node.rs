@@ -167,6 +167,7 @@ impl Writer<'_> {
                 message: "its node registered anew".into(),
                 restarts: task.observed.restarts,
                 attempts: std::mem::take(&mut task.observed.attempts),
+                storage: task.observed.storage.take(),
                 ..Observed::default()
             };
             task.since = self.at;

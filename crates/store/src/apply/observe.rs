@@ -8,6 +8,7 @@ use model::{
     id::NodeId,
     node::Incarnation,
     session::TaskReport,
+    storage::Storage,
     task::{Attempt, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, STEADY_RUN, Task, TaskState},
 };
 
@@ -17,6 +18,8 @@ use crate::{intern::Texts, requests::Outcome, write::Writer};
 const MAX_TEXT: usize = 512;
 /// Addresses kept: more than any container may have.
 const MAX_NETWORKS: usize = 16;
+/// Anonymous volumes and network mounts kept: more than any service may mount.
+const MAX_MOUNTS: usize = 256;
 /// Bound ports kept: more than any service may publish.
 const MAX_PORTS: usize = 256;
 
@@ -116,6 +119,15 @@ fn clip(observed: &Observed, images: &mut Texts) -> Observed {
         attempts: observed.attempts[attempts..].iter().map(clip_attempt).collect(),
         ports: observed.ports.iter().take(MAX_PORTS).copied().collect(),
         addresses: observed.addresses.iter().take(MAX_NETWORKS).copied().collect(),
+        storage: observed.storage.as_deref().map(clip_storage).map(Box::new),
+    }
+}
+
+fn clip_storage(storage: &Storage) -> Storage {
+    let volumes = storage.volumes.iter().take(MAX_MOUNTS);
+    Storage {
+        volumes: volumes.map(|(target, name)| (clip_text(target), clip_text(name))).collect(),
+        network: storage.network.iter().take(MAX_MOUNTS).map(|target| clip_text(target)).collect(),
     }
 }
 

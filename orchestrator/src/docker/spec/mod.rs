@@ -131,6 +131,7 @@ pub fn change(
     if base.ports != theirs.ports {
         spec.ports = ports(&present.ports, &theirs.ports);
     }
+    spec.template.container.keep_named_volumes(&present.template.container);
     keep_one_writer(&present.template.container.mounts, &mut spec.template.container.mounts);
     let (had, has) = (&present.template.container.ports, &mut spec.template.container.ports);
     // The docker CLI sorts all ports when it adds one, and another order would be a release.

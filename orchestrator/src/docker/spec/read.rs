@@ -347,9 +347,11 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
             (MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }), false)
         }
         ("bind", Some(source)) => (bind(given, source), false),
-        ("volume", source) => {
-            volume(given, source.unwrap_or_else(|| unnamed(service, &target, notes)), &target)
-        }
+        ("volume", Some(name)) => volume(given, name, &target),
+        ("volume", None) => match volume(given, unnamed(service, &target), &target) {
+            (MountSource::Volume(_), _) => (MountSource::Anonymous, false),
+            with_driver => with_driver,
+        },
         _ => {
             notes.problem(
                 &given.path("Type"),
@@ -403,13 +405,10 @@ fn bind(given: &Fields<'_>, source: String) -> MountSource {
     MountSource::bind_of_swarm(source)
 }
 
-/// A volume that nobody named is named after its service and place, so that the next container
-/// finds it and no other service's does.
-fn unnamed(service: &str, target: &str, notes: &Notes) -> String {
+/// The name of a volume that has driver options and no name.
+fn unnamed(service: &str, target: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '-' };
-    let name = format!("{service}{}", target.chars().map(letter).collect::<String>());
-    notes.warn(format!("{target}: the volume is called {name} and stays; replicas on one node share it"));
-    name
+    format!("{service}{}", target.chars().map(letter).collect::<String>())
 }
 
 /// With whether its options make it read-only.

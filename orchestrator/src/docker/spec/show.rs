@@ -214,6 +214,7 @@ fn mount(mount: &Mount) -> Value {
     let (kind, source) = match &mount.source {
         MountSource::Bind(path) => ("bind", path.as_str()),
         MountSource::Volume(name) | MountSource::Remote { name, .. } => ("volume", name.as_str()),
+        MountSource::Anonymous => ("volume", ""),
         MountSource::Tmpfs(_) => ("tmpfs", ""),
         MountSource::DockerApi => ("bind", MountSource::DOCKER_SOCKET),
     };
@@ -230,7 +231,7 @@ fn mount(mount: &Mount) -> Value {
             shown["Source"] = json!(source);
             shown["VolumeOptions"] = json!({ "DriverConfig": { "Name": driver, "Options": options } });
         }
-        MountSource::Bind(_) | MountSource::Volume(_) | MountSource::DockerApi => {
+        MountSource::Bind(_) | MountSource::Volume(_) | MountSource::Anonymous | MountSource::DockerApi => {
             shown["Source"] = json!(source);
         }
     }

@@ -1,0 +1,232 @@
+//! Keeps a service's only replica on the node that has its directories and anonymous volumes, and
+//! hands a slot's anonymous volumes from one task to the next.
+//!
+//! The record of that data is the slot's [last run](last_run), which is therefore never reaped. A
+//! removed service leaves a [`FormerHome`] in its place. Named volumes are in [`home`](crate::home).
+
+use model::{
+    command::Decision,
+    container::{Mount, MountSource},
+    id::NodeId,
+    node::NodeState,
+    policy::places::clean,
+    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
+    storage::{FormerHome, LocalData, SlotData, Storage},
+    task::Task,
+};
+use planted::Bug;
+use store::Store;
+
+use crate::{
+    reconcile::slot::{is_on_lost_node, is_surplus},
+    words::node_name,
+};
+
+/// The node that a single replica must run on, and why.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Pin {
+    pub(crate) node: NodeId,
+    pub(crate) data: LocalData,
+    service: String,
+}
+
+impl Pin {
+    /// Why the replica does not start elsewhere, with the setting that frees the replica.
+    pub(crate) fn waits(&self, store: &Store) -> String {
+        let Self { node, data, service } = self;
+        let cause = match store.node(*node) {
+            Some(_) => format!("waits for node {}, which has {data}", node_name(store, *node)),
+            None => format!("{data} was on node {node}, which was removed"),
+        };
+        format!("{cause}; to start elsewhere without this data: {}", how_to_unpin(service))
+    }
+}
+
+/// The command, and the Compose key, that let a replica leave its local data behind.
+pub(crate) fn how_to_unpin(service: &str) -> String {
+    format!("orchctl service update --movable {service} (in a Compose file: x-orch.movable)")
+}
+
+/// The line of `orchctl why` about a pinned replica whose node is ready.
+pub(crate) fn describe(store: &Store, service: &Service) -> Option<String> {
+    let pin = pin(store, service, &service.spec.template, first_slot(store, service))?;
+    let node = store.node(pin.node).filter(|node| node.state == NodeState::Ready)?;
+    Some(format!("the replica stays on node {}, which has {}", node.facts.hostname, pin.data))
+}
+
+/// Whether updates start a replica before they stop its predecessor.
+pub(crate) fn starts_first(store: &Store, service: &Service) -> bool {
+    service.spec.order_with(|| store.replicas_of_service(service.id)).start_first
+}
+
+/// The task that has the slot's newest data.
+pub(crate) fn last_run<'s>(store: &'s Store, service: &Service, slot: Slot) -> Option<&'s Task> {
+    let tasks = store.tasks_of_slot(service.id, slot).filter(|task| task.node.is_some() && task.has_run());
+    tasks.max_by_key(|task| (task.is_active(), task.created, task.id))
+}
+
+/// The slot of the service's first replica; at zero replicas, the slot that would be filled next.
+pub(crate) fn first_slot(store: &Store, service: &Service) -> Slot {
+    Slot::Replica(service.slots().next().or_else(|| lowest_with_data(store, service)).unwrap_or(1))
+}
+
+/// The pin of a slot, or of the hook, whose next container is made from `template`.
+pub(crate) fn pin(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<Pin> {
+    if !service.spec.is_pinned_by_data() || planted::is(Bug::LocalDataIgnored) {
+        return None;
+    }
+    let slot = if slot == Slot::HOOK { first_slot(store, service) } else { slot };
+    // A node that has fallen silent may have started its first container since.
+    let is_unreported = |task: &&Task| task.may_have_container() && is_on_lost_node(store, task);
+    let last =
+        last_run(store, service, slot).or_else(|| store.tasks_of_slot(service.id, slot).find(is_unreported));
+    let (node, data) = match last {
+        Some(task) => (task.node?, task.local_data(service, &template.container)?),
+        None => {
+            let former = store.cluster()?.former_home(&service.spec.name)?;
+            // Constraints that exclude the node say that the new service is meant for another one.
+            let is_meant = store.node(former.node).is_none_or(|node| template.placement.admits(node));
+            let directory = former.directories.iter().find(|path| template.container.uses_directory(path));
+            (former.node, LocalData::Directory(directory.filter(|_| is_meant)?.clone()))
+        }
+    };
+    Some(Pin { node, data, service: service.spec.name.clone() })
+}
+
+/// The node that has the anonymous volumes of a slot. A replica that is not pinned prefers it.
+pub(crate) fn preferred_node(store: &Store, service: &Service, slot: Slot) -> Option<NodeId> {
+    let last = last_run(store, service, slot).filter(|task| !task.storage().volumes.is_empty())?;
+    last.node.filter(|_| !last.moves)
+}
+
+/// Whether a slot's last run records data that a later replica of the slot has to find.
+pub(crate) fn has_data(store: &Store, service: &Service, slot: Slot) -> bool {
+    let records_data = |task: &Task| {
+        let own = service.template_of(task.template);
+        !task.storage().is_empty()
+            || own.is_some_and(|own| task.local_data(service, &own.container).is_some())
+    };
+    service.job.is_none() && slot != Slot::HOOK && last_run(store, service, slot).is_some_and(records_data)
+}
+
+/// Whether this task is the record of its slot's data.
+pub(crate) fn is_record(store: &Store, service: &Service, task: &Task) -> bool {
+    last_run(store, service, task.slot).is_some_and(|last| last.id == task.id)
+        && has_data(store, service, task.slot)
+}
+
+/// Whether a surplus slot lies below the only replica's slot, and that one has data. Such a slot is
+/// forgotten, so that the [lowest slot with data](lowest_with_data) is the replica's.
+pub(crate) fn is_superseded(store: &Store, service: &Service, slot: Slot) -> bool {
+    let only = || first_slot(store, service);
+    service.spec.mode == Mode::Replicated(1) && slot < only() && has_data(store, service, only())
+}
+
+/// The slot to fill in place of an unused first one. Scaling to zero forgets which slot the only
+/// replica had.
+pub(crate) fn slot_to_resume(store: &Store, service: &Service) -> Option<u32> {
+    let own = Slot::Replica(service.slots().next().filter(|_| service.spec.is_single_replica())?);
+    let is_unused = !store.tasks_of_slot(service.id, own).any(|task| task.is_active() || task.has_run());
+    is_unused.then(|| lowest_with_data(store, service))?
+}
+
+fn lowest_with_data(store: &Store, service: &Service) -> Option<u32> {
+    let surplus = store.used_slots(service.id).filter(|slot| is_surplus(service, *slot));
+    let with_data = surplus.filter(|slot| has_data(store, service, *slot));
+    with_data.filter_map(|slot| if let Slot::Replica(number) = slot { Some(number) } else { None }).min()
+}
+
+/// Why `new` cannot replace a service's spec: the replica would start without its local data.
+/// `volume_node`: where the named volumes of `new` are.
+pub(crate) fn abandoned_by(
+    store: &Store,
+    service: &Service,
+    new: &ServiceSpec,
+    volume_node: impl FnOnce(Slot) -> Option<NodeId>,
+) -> Option<String> {
+    if !service.spec.is_pinned_by_data() || !new.is_pinned_by_data() {
+        return None;
+    }
+    let (name, slot) = (&service.spec.name, first_slot(store, service));
+    let refusal = |data: &LocalData, node: NodeId, fault: String| {
+        format!(
+            "service {name} keeps data in {data} on node {}, and {fault}; copy the data first if you need \
+             it, then repeat the change with --movable (in a Compose file: x-orch.movable)",
+            node_name(store, node)
+        )
+    };
+    if let Some(last) = last_run(store, service, slot) {
+        let is_data = |mount: &&Mount| {
+            !mount.cache && !matches!(mount.source, MountSource::Anonymous | MountSource::Tmpfs(_))
+        };
+        let mut targets = last.storage().volumes_of(&service.spec.template.container).map(|(path, _)| path);
+        if let Some(target) = targets.find(|it| new.template.container.mount_at(it).filter(is_data).is_some())
+        {
+            let data = LocalData::AnonymousVolume(target.clone());
+            return Some(refusal(&data, last.node?, "the new mount at that path would hide it".to_owned()));
+        }
+    }
+    let Pin { node, data, .. } = pin(store, service, &new.template, slot)?;
+    let home = store.node(node)?;
+    // A node that has lost a label does not block other changes.
+    let mut added = new.template.placement.constraints.iter();
+    let known = &service.spec.template.placement.constraints;
+    if let Some(broken) = added.find(|constraint| !known.contains(constraint) && !constraint.admits(home)) {
+        return Some(refusal(&data, node, format!("the constraint {broken} excludes that node")));
+    }
+    let has_new_volume =
+        new.template.container.volumes().any(|it| !service.spec.template.container.has_volume(it));
+    let elsewhere = volume_node(slot).filter(|other| has_new_volume && *other != node)?;
+    Some(refusal(&data, node, format!("its new volume is on node {}", node_name(store, elsewhere))))
+}
+
+/// Why a service cannot follow a named volume to another node.
+pub fn prevents_move(store: &Store, service: &Service) -> Option<String> {
+    let Pin { node, data, service } =
+        pin(store, service, &service.spec.template, first_slot(store, service))?;
+    store.node(node).filter(|node| node.state == NodeState::Ready).map(|node| {
+        format!(
+            "service {service} also keeps data in {data} on node {}, which would not move; copy the data \
+             first if you need it, then: {}",
+            node.facts.hostname,
+            how_to_unpin(&service)
+        )
+    })
+}
+
+/// Records where a removed service leaves its directories, or forgets an earlier record of its name.
+pub(crate) fn remember(store: &Store, service: &Service) -> Option<Decision> {
+    let last = last_run(store, service, first_slot(store, service)).filter(|_| service.job.is_none())?;
+    let own = &service.template_of(last.template)?.container;
+    let directories: Vec<String> = own.local_directories(last.storage()).map(str::to_owned).collect();
+    let is_pinned = service.spec.is_pinned_by_data() && !directories.is_empty();
+    let home =
+        is_pinned.then_some(FormerHome { service: service.spec.name.clone(), node: last.node?, directories });
+    // A manager of an earlier release could not read the entry.
+    let mut versions = store.members().filter(|member| !member.is_unheard()).map(|member| &member.version);
+    let is_one_version = versions.next().is_none_or(|first| versions.all(|version| version == first));
+    let is_new = store.cluster()?.former_home(&service.spec.name) != home.as_ref();
+    (is_new && is_one_version).then_some(Decision::SetFormerHome { service: service.id, home })
+}
+
+/// The storage that a task takes over from the last run of `slot`.
+pub(crate) fn inherited(store: &Store, service: &Service, task: &Task, slot: Slot) -> SlotData {
+    let last = Some(task).filter(|task| task.has_run()).or_else(|| last_run(store, service, slot));
+    let storage = last.and_then(|last| {
+        let (old, new) = (service.template_of(last.template)?, service.template_of(task.template)?);
+        let was_on_network = |mount: &&Mount| {
+            let mut targets = last.storage().network.iter();
+            targets.any(|target| old.container.mount_at(target).is_some_and(|old| old.source == mount.source))
+        };
+        let network =
+            new.container.mounts.iter().filter(was_on_network).map(|it| clean(&it.target)).collect();
+        let is_here = last.node == task.node && !planted::is(Bug::VolumesNotInherited);
+        let volumes = if is_here { last.storage().volumes.clone() } else { Default::default() };
+        Some(Storage { volumes, network })
+    });
+    SlotData {
+        storage: storage.unwrap_or_default(),
+        is_required: service.spec.protects_local_data(),
+        ..SlotData::default()
+    }
+}

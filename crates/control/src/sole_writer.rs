@@ -1,0 +1,181 @@
+//! Keeps a second writer away from data at run time, where the spec alone cannot be refused.
+//!
+//! - A single replica on shared storage is not replaced while its node is down, because its
+//!   container may still write. A [lease](crate::lease) bounds that time instead.
+//! - A pre-deploy hook that writes to a replica's data runs alone: the replica stops once the
+//!   hook's container exists, and its slot stays empty until the hook's result is recorded.
+//! - Jobs that write to one volume take turns.
+
+use model::{
+    container::{ContainerSpec, Mount, MountSource},
+    id::NodeId,
+    service::{Rollout, Service, Slot, TaskTemplate},
+    storage::SlotData,
+    task::{Task, TaskState},
+    time::ClusterTime,
+};
+use planted::Bug;
+use store::Store;
+
+use crate::{
+    lease::{self, Held},
+    local_data,
+    reconcile::slot::is_on_lost_node,
+    words::node_name,
+    writers::share_a_node,
+};
+
+/// What the agent of a task needs to know about the data of the task's slot.
+pub fn slot_data(store: &Store, service: &Service, task: &Task) -> SlotData {
+    if service.job.is_some() {
+        return SlotData::default();
+    }
+    if task.slot == Slot::HOOK {
+        let is_exclusive = is_exclusive_hook(store, service, task);
+        let replica = local_data::first_slot(store, service);
+        let data = is_exclusive.then(|| local_data::inherited(store, service, task, replica));
+        return SlotData { is_exclusive, ..data.unwrap_or_default() };
+    }
+    let has_predecessor = store.tasks_of_slot(service.id, task.slot).any(|it| it.created < task.created);
+    let overlaps = has_predecessor && local_data::starts_first(store, service);
+    SlotData { overlaps, ..local_data::inherited(store, service, task, task.slot) }
+}
+
+/// Why the next container of a slot must wait for another writer. `began`: when this leader began.
+pub(crate) fn held(
+    store: &Store,
+    service: &Service,
+    slot: Slot,
+    (began, now): (ClusterTime, ClusterTime),
+) -> Option<Held> {
+    if service.job.is_some() {
+        return None;
+    }
+    let lost = lost_writer(store, service, (began, now));
+    lost.or_else(|| {
+        let mut hooks = store.tasks_of_slot(service.id, Slot::HOOK).filter(|_| slot != Slot::HOOK);
+        let hook = hooks.find(|hook| holds_data(store, service, hook))?;
+        let node = local_data::last_run(store, service, slot).and_then(|task| task.node);
+        let why = "waits for the pre-deploy hook, which writes to the same data".to_owned();
+        (service.spec.is_single_replica() || node == hook.node).then_some(Held { until: None, why })
+    })
+}
+
+/// A container that may still write to the shared storage of a single replica: its node is down,
+/// or it has not stopped yet.
+fn lost_writer(store: &Store, service: &Service, (began, now): (ClusterTime, ClusterTime)) -> Option<Held> {
+    if !service.spec.is_single_replica() || planted::is(Bug::SharedWriterReplaced) {
+        return None;
+    }
+    let is_leaving =
+        |task: &&Task| task.may_have_container() && (!task.is_active() || is_on_lost_node(store, task));
+    store.tasks_of_service(service.id).filter(is_leaving).find_map(|task| {
+        // Whoever declares start-first accepts two writers.
+        let storage = shared_storage(store, service, task).filter(|_| !service.spec.order().start_first)?;
+        let node = node_name(store, task.node?);
+        if !lease::has_one(service, task) {
+            let why = match is_on_lost_node(store, task) {
+                true => format!(
+                    "waits for node {node}, whose container may still write to {storage}; if the node is \
+                     off: orchctl node rm {node}. A service with --lease fails over by itself"
+                ),
+                false => format!("waits until the container on node {node} has stopped writing to {storage}"),
+            };
+            return Some(Held { until: None, why });
+        }
+        // The lease of a replica already holds its own slot, but that of a hook does not.
+        let until =
+            lease::ends(store, service, task, began).filter(|at| task.slot == Slot::HOOK && *at > now)?;
+        Some(Held {
+            until: Some(until),
+            why: format!("waits until the hook's lease on node {node} has ended"),
+        })
+    })
+}
+
+/// The shared storage that a task writes to. Before the task's first report, its predecessor tells.
+fn shared_storage<'s>(store: &'s Store, service: &'s Service, task: &'s Task) -> Option<&'s str> {
+    let container = &service.template_of(task.template)?.container;
+    let slot = if task.slot == Slot::HOOK { local_data::first_slot(store, service) } else { task.slot };
+    container.shared_storage(&local_data::inherited(store, service, task, slot).storage)
+}
+
+/// Whether the hook of a release would write to data that allows one writer only.
+fn hook_runs_alone(store: &Store, service: &Service, template: &TaskTemplate) -> bool {
+    let container = &template.container;
+    if container.has_exclusive_volume() {
+        return true;
+    }
+    if !service.spec.is_single_replica() || local_data::starts_first(store, service) {
+        return false;
+    }
+    local_data::last_run(store, service, local_data::first_slot(store, service)).is_some_and(|last| {
+        let has_shared = container.shared_storage(last.storage()).is_some();
+        has_shared || (service.spec.protects_local_data() && last.local_data(service, container).is_some())
+    })
+}
+
+/// The node of the replica that an exclusive hook has to take turns with, which only an agent can do.
+pub(crate) fn hook_node(store: &Store, service: &Service, template: &TaskTemplate) -> Option<NodeId> {
+    if !service.spec.is_single_replica() || !hook_runs_alone(store, service, template) {
+        return None;
+    }
+    let replicas = store.replicas_of_service(service.id).filter(|task| task.may_have_container());
+    replicas.filter(|task| task.is_active() || !is_on_lost_node(store, task)).find_map(|task| task.node)
+}
+
+fn is_exclusive_hook(store: &Store, service: &Service, hook: &Task) -> bool {
+    service.template_of(hook.template).is_some_and(|template| hook_runs_alone(store, service, template))
+        && !planted::is(Bug::HookBesideReplica)
+}
+
+/// Whether an exclusive hook has a container, or has succeeded without its rollout knowing yet.
+fn holds_data(store: &Store, service: &Service, hook: &Task) -> bool {
+    let awaits_it = |rollout: &Rollout| rollout.awaited_hook().is_some() && rollout.target == hook.template;
+    let is_unrecorded =
+        hook.observed.state == TaskState::Completed && service.rollout.as_ref().is_some_and(awaits_it);
+    let has_container =
+        hook.may_have_container() && !hook.observed.container.is_empty() && !is_on_lost_node(store, hook);
+    (has_container || is_unrecorded) && is_exclusive_hook(store, service, hook)
+}
+
+/// The replicas that must stop so that a hook can start. They serve while the hook's image is pulled.
+pub(crate) fn in_way_of<'s>(store: &'s Store, service: &Service, hook: &Task) -> Vec<&'s Task> {
+    if !holds_data(store, service, hook) {
+        return Vec::new();
+    }
+    let replicas = store.replicas_of_service(service.id);
+    replicas.filter(|task| task.node == hook.node && (task.is_active() || task.stands_by())).collect()
+}
+
+/// The volumes of a container that allow one writer only.
+fn exclusive_volumes(container: &ContainerSpec) -> impl Iterator<Item = &str> {
+    let is_exclusive = |mount: &&Mount| !mount.read_only && !mount.cache && !mount.shared;
+    container.mounts.iter().filter(is_exclusive).filter_map(|mount| match &mount.source {
+        MountSource::Volume(name) => Some(name.as_str()),
+        MountSource::Remote { name, .. } if mount.is_remote_share() => Some(name.as_str()),
+        _ => None,
+    })
+}
+
+/// Why a job waits for another job that writes to one of its volumes. `is_placed`: whether the
+/// current plan has given that job a node.
+pub(crate) fn other_job(
+    store: &Store,
+    job: &Service,
+    is_placed: impl Fn(&Service) -> bool,
+) -> Option<String> {
+    let container = &job.job.as_ref().map(|_| &job.spec.template)?.container;
+    exclusive_volumes(container).find_map(|volume| {
+        let is_local = container.volumes().any(|name| name == volume);
+        let writes = |other: &&Service| {
+            let runs = |task: &Task| task.may_have_container() && (is_local || !is_on_lost_node(store, task));
+            (other.id != job.id && other.job.is_some())
+                && exclusive_volumes(&other.spec.template.container).any(|name| name == volume)
+                && (is_placed(other) || store.tasks_of_service(other.id).any(runs))
+                && (!is_local || share_a_node(store, &job.spec, &other.spec))
+        };
+        let other = store.services().find(writes)?;
+        Some(format!("waits for job {}, which writes to volume {volume}", other.spec.name))
+    })
+}
