@@ -1,8 +1,10 @@
 #!/bin/sh
-# PostgreSQL 15 or newer as a primary or its secondary; see compose.yaml.
+# PostgreSQL 15 to 18 as a primary or its secondary; see compose.yaml.
 #
-# A commit is acknowledged when it is on the secondary's disk, however long that takes. Without
-# synchronous_standby_names the primary goes on alone, and a failover can lose commits.
+# A commit waits until it is on the secondary's disk, however long that takes. If its client cancels
+# the wait, PostgreSQL reports success with a warning, and a failover can lose that commit.
+# Options for the server come after `primary` or `secondary`. With `-c synchronous_standby_names=`
+# the primary goes on alone, and a failover can lose any commit.
 set -eu
 if [ "$(id -u)" = 0 ]; then
     chown postgres: /data
@@ -18,14 +20,71 @@ has_caught_up() {
         until [ "$(ask -c "SELECT pg_last_wal_replay_lsn() >= '$written'")" = t ]; do sleep 0.2; done
 }
 
-# The secret may have a new value, with which neither the secondary nor this script would get in.
-# Without a server, since nobody knows the former one; and what the secondary needs of the log stays.
-# With -j the end of a line in the password does not end the statement.
-set_password() {
-    postgres --single -j -c wal_keep_size=1GB -c restore_command=false -c log_statement=none \
-        -c log_min_error_statement=panic postgres >/dev/null <<SQL
-ALTER ROLE postgres PASSWORD '$(printf %s "$PGPASSWORD" | sed "s/'/''/g")'
+# Sets the password, since the secret may have a new value, and records this start for
+# primary_has_our_data. Single-user mode needs no password and waits for no secondary; from version
+# 17 on it cannot promote with hot_standby. With -j a newline in the password ends no statement.
+prepare_primary() {
+    postgres --single -j -c wal_keep_size=1GB "$@" -c hot_standby=off -c restore_command=false \
+        -c log_statement=none -c log_min_error_statement=panic postgres >/dev/null <<SQL
+ALTER ROLE postgres PASSWORD '$(printf %s "$PGPASSWORD" | sed "s/'/''/g")';
+CREATE TABLE IF NOT EXISTS public.orch_starts (id uuid, lsn pg_lsn);
+INSERT INTO public.orch_starts VALUES (gen_random_uuid(), pg_current_wal_lsn())
 SQL
+}
+
+# Whether the primary has removed the WAL that follows position $1.
+is_wal_removed() {
+    [ "$(ask --host=primary -c "
+        SELECT min(substr(name, 9)) > substr(pg_walfile_name('$1'::pg_lsn + 1), 9)
+        FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}\$'")" = t ]
+}
+
+# Whether the primary's history contains the secondary's, which ends at position $1. A primary that
+# came up empty or on older files lacks a start that the secondary knows, or has an unknown start
+# before that position.
+primary_has_our_data() {
+    known='{}'
+    has_starts=$(ask -c "SELECT to_regclass('public.orch_starts') IS NOT NULL") || return
+    [ "$has_starts" = f ] ||
+        known=$(ask -c "SELECT coalesce(array_agg(id), '{}') FROM public.orch_starts") || return
+    [ "$(ask --host=primary -c "
+        SELECT array_agg(id) @> '$known' AND bool_and(id = ANY ('$known') OR lsn >= '$1')
+        FROM public.orch_starts")" = t ]
+}
+
+# Copies the primary to $PGDATA.next, which exists only when the copy is complete.
+copy() {
+    rm -rf $PGDATA.new
+    pg_basebackup --host=primary --pgdata=$PGDATA.new --checkpoint=fast &&
+        touch $PGDATA.new/standby.signal && mv $PGDATA.new $PGDATA.next
+}
+
+use_complete_copy() {
+    rm -rf $PGDATA.new
+    if [ -d $PGDATA.next ]; then
+        rm -rf $PGDATA
+        mv $PGDATA.next $PGDATA
+    fi
+}
+
+# Returns with a new copy once the secondary cannot catch up any more. The server runs during the
+# copy: it has every acknowledged commit, so it can still take over.
+copy_when_behind() {
+    while sleep 2; do
+        # There is no receive position before the server has replayed all of its own WAL.
+        position=$(ask -c "SELECT pg_last_wal_replay_lsn() WHERE pg_last_wal_receive_lsn() IS NOT NULL
+            AND NOT EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')" 2>/dev/null) &&
+            [ -n "$position" ] && is_wal_removed "$position" 2>/dev/null || continue
+        if primary_has_our_data "$position"; then
+            echo "the primary has removed WAL that the secondary needs; copying the primary again" >&2
+            copy && return
+            rm -rf $PGDATA.new
+        else
+            echo "the primary may lack data that only the secondary has; the secondary keeps its data." \
+                "Dump it before you remove its volume" >&2
+        fi
+        sleep 10
+    done
 }
 
 # Runs the server. For SIGTERM it would wait until all clients have left; for SIGINT it does not.
@@ -82,6 +141,8 @@ case $1 in primary | secondary) trap exit TERM INT ;; esac
 
 case $1 in
 primary)
+    shift
+    use_complete_copy
     if [ ! -d $PGDATA ]; then
         rm -rf $PGDATA.new
         initdb --pgdata=$PGDATA.new --encoding=UTF8 --auth=scram-sha-256 \
@@ -93,20 +154,24 @@ primary)
     # Files that were the secondary's: it replays what they have, and begins a new timeline.
     [ ! -e $PGDATA/standby.signal ] || mv $PGDATA/standby.signal $PGDATA/recovery.signal
     rm -f $PGDATA/postmaster.pid
-    set_password
+    prepare_primary "$@"
     touch /tmp/caught-up
-    serve -c synchronous_standby_names=secondary
+    serve -c synchronous_standby_names=secondary "$@"
     ;;
 secondary)
-    if [ ! -d $PGDATA ]; then
-        rm -rf $PGDATA.new
-        pg_basebackup --host=primary --pgdata=$PGDATA.new --checkpoint=fast
-        touch $PGDATA.new/standby.signal
-        mv $PGDATA.new $PGDATA
-    fi
-    rm -f /tmp/caught-up $PGDATA/postmaster.pid
+    shift
+    rm -f /tmp/caught-up
+    [ -d $PGDATA ] || [ -d $PGDATA.next ] || copy
+    use_complete_copy
+    rm -f $PGDATA/postmaster.pid
     (until has_caught_up 2>/dev/null; do sleep 1; done; touch /tmp/caught-up) &
-    serve -c primary_conninfo='host=primary application_name=secondary'
+    catching_up=$!
+    (copy_when_behind && pg_ctl stop --silent --no-wait --mode=fast) &
+    serve -c primary_conninfo='host=primary application_name=secondary' "$@"
+    if [ -d $PGDATA.next ]; then
+        kill $catching_up 2>/dev/null || :
+        exec sh "$0" secondary "$@"
+    fi
     ;;
 ready)
     [ -e /tmp/caught-up ] && pg_isready --quiet || exit 1
