@@ -2,7 +2,7 @@
 #
 #   DATABASE=mariadb IMAGE=registry.example/mariadb:10.11 orchctl stack deploy -c compose.yaml db
 #
-# DATABASE is mariadb or postgres. The image needs that server, its client, sh and setpriv.
+# DATABASE is mariadb or postgres. The image needs that server, its client, sh, coreutils and setpriv.
 # Applications in this stack's network connect to `primary`, database `app`.
 x-both: &both
   image: ${IMAGE:?}
