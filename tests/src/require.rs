@@ -31,6 +31,8 @@ pub enum Need {
     Restic,
     /// `chromium` and `chromedriver`; installed likewise.
     Browser,
+    /// `micromamba`, for packages of conda-forge. Debian has no package of it.
+    Conda,
 }
 
 impl Need {
@@ -50,6 +52,7 @@ impl Need {
             Need::Python => packages::ensure(&packages::PYTHON).err().map(|error| format!("{error:#}")),
             Need::Browser => packages::ensure(&packages::BROWSER).err().map(|error| format!("{error:#}")),
             Need::Restic => packages::ensure(&packages::BACKUPS).err().map(|error| format!("{error:#}")),
+            Need::Conda => (!packages::present("micromamba")).then(|| "needs micromamba".to_owned()),
             Need::Counters => packages::ensure(&packages::COUNTERS).err().map(|error| format!("{error:#}")),
         }
     }

@@ -205,6 +205,15 @@ fn full() -> Vec<Lane> {
             "large rows, history and partitions survive a backup and reach a new secondary",
             Step::Lab("scenario data --debug --only=contents"),
         ),
+        Lane {
+            needs: &[Need::Root, Need::Network, Need::Conda],
+            ..added(
+                6,
+                "databases",
+                "the oldest and newest MariaDB and PostgreSQL fail over, rejoin and keep the only copy",
+                Step::Files(&["databases"]),
+            )
+        },
         added(
             13,
             "year",
