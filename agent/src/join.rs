@@ -111,7 +111,7 @@ pub async fn join(args: Join) -> Result<()> {
     Ok(())
 }
 
-/// Says what of the pool's addresses this machine reaches elsewhere: networks with those addresses could not be made here.
+/// Says what of the pool's addresses this machine reaches elsewhere: containers could not reach those machines.
 async fn warn_of_overlaps(pool: &AddressPool, directory: &Path) {
     let overlaps = network::keep::overlaps(pool, &engine_of(directory)).await;
     if overlaps.is_empty() {
@@ -122,7 +122,7 @@ async fn warn_of_overlaps(pool: &AddressPool, directory: &Path) {
     );
     overlaps.iter().for_each(|overlap| note!("  {overlap}"));
     note!(
-        "tasks of networks with such addresses will wait and say so; change that here, or the pool: orchctl network pool set ADDRESSES"
+        "containers cannot reach those machines, and a network that overlaps a subnet of this machine cannot start here; to change the pool: orchctl network pool set ADDRESSES"
     );
 }
 

@@ -22,7 +22,6 @@ use crate::{
     mesh,
     network::{Networks, resolver},
     ours::Ours,
-    renew::Addresses,
     traffic,
 };
 
@@ -46,7 +45,7 @@ pub async fn leave(args: Leave) -> Result<()> {
         None => None,
     };
     traffic::end(directory.path(), identity.node).await?;
-    let networks = Networks::new(ours, directory.path(), Addresses::default(), 0);
+    let networks = Networks::new(ours, directory.path(), false, 0);
     let removed = match &engine {
         Some(engine) => networks.remove_all(engine).await,
         None => networks.remove_without_engine().await,

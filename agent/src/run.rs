@@ -155,8 +155,12 @@ impl Daemon {
         let logins = Logins::new(config.docker_config.as_deref(), variable);
         let address = config.engine();
         let ours = Ours { cluster: identity.cluster, node: identity.node };
-        let networks =
-            Networks::new(ours, directory.path(), addresses.clone(), config.mesh_port.unwrap_or(MESH_PORT));
+        let networks = Networks::new(
+            ours,
+            directory.path(),
+            last_networks.is_some(),
+            config.mesh_port.unwrap_or(MESH_PORT),
+        );
         let attempts = Attempts::new(directory.path());
         let own = [directory.path(), Path::new(address.strip_prefix("unix://").unwrap_or_default())];
         let (tls, reloader) = identity.tls()?;
@@ -178,11 +182,18 @@ impl Daemon {
         let (memory, disk_failed) = Memory::start(ledger, sender.clone())?;
         let mut keepers = JoinSet::new();
         let (requests, heard) = mpsc::unbounded_channel();
-        let traffic =
-            traffic::keep(directory.path().to_owned(), identity.node, config.mesh(), heard, sender.clone());
+        let traffic = traffic::keep(
+            directory.path().to_owned(),
+            identity.node,
+            config.mesh(),
+            networks.clone(),
+            heard,
+            sender.clone(),
+        );
         keepers.spawn(traffic);
         let is_heir = last_networks.is_some();
         let (wanted, wanted_networks) = watch::channel(last_networks.unwrap_or_default());
+        keepers.spawn(networks.clone().keep_routing(engine.clone()));
         keepers.spawn(networks.keep(engine.clone(), wanted_networks, is_heir, sender.clone()));
         let store = kept::store(directory.path(), config.logs_mib);
         let (kept, wishes) = Keeper::new();

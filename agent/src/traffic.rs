@@ -35,6 +35,7 @@ use crate::{
     frame,
     mesh::{Settings, current},
     metrics::Counts,
+    network::Networks,
     program,
 };
 
@@ -77,6 +78,7 @@ pub async fn keep(
     directory: PathBuf,
     node: NodeId,
     settings: Settings,
+    networks: Networks,
     mut requests: mpsc::UnboundedReceiver<TrafficRequest>,
     events: mpsc::Sender<Event>,
 ) {
@@ -108,6 +110,9 @@ pub async fn keep(
                 continue;
             }
         };
+        if !keeper.outdated {
+            networks.routing().proxy_started();
+        }
         let since = Instant::now();
         if events.send(Event::MeshUp).await.is_err() {
             return;

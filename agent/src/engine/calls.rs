@@ -380,6 +380,9 @@ impl Engine {
         if let Err(error) = client.start_container(container, None).await.map_err(using) {
             return Err(self.without_places(container).await.unwrap_or(error));
         }
+        if let Some(networks) = &self.0.networks {
+            networks.routing().container_started();
+        }
         let outcome = self.inspect(container).await;
         if let Ok(OpOutcome::Container(view)) = &outcome {
             self.release(view.labels, Holds::release).await;

@@ -36,6 +36,7 @@ mod places;
 mod predecessor;
 mod product;
 mod raw;
+mod routing;
 mod share;
 mod signalled;
 mod slot_data;

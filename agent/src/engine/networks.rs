@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, HashMap},
     net::Ipv4Addr,
-    path::Path,
     time::Duration,
 };
 
@@ -25,7 +24,7 @@ use crate::{
     network::{
         STILL_TAKEN,
         plan::{self, bridge_name, engine_name},
-        ports,
+        ports, routing,
     },
     ours::Ours,
 };
@@ -125,7 +124,8 @@ impl Engine {
         };
         loop {
             if let Ok(service) = self.first_on_default_bridge(ours).await {
-                let cut_off = self.cut_off_in_isolated(ports::detached, is_unrouted).await;
+                let unrouted = routing::unrouted_links().await;
+                let cut_off = self.cut_off_in_isolated(ports::detached, |link| unrouted.contains(link)).await;
                 let problems = service.map(problem).into_iter().chain(cut_off).collect();
                 if events.send(Event::Problems { of: Part::Isolation, problems }).await.is_err() {
                     return;
@@ -140,7 +140,7 @@ impl Engine {
     async fn cut_off_in_isolated(
         &self,
         detached: impl Fn() -> BTreeMap<String, u32>,
-        is_unrouted: fn(&str) -> bool,
+        is_unrouted: impl Fn(&str) -> bool,
     ) -> Option<String> {
         let found = self.client().await.ok()?.inspect_network(ISOLATED, None).await.ok()?;
         // Not before: the port of a container that is just starting is on no bridge yet.
@@ -245,12 +245,6 @@ impl Engine {
         }
         Ok(())
     }
-}
-
-/// Whether this machine has the link and no route through it: it is down, or has no address.
-fn is_unrouted(link: &str) -> bool {
-    Path::new("/sys/class/net").join(link).exists()
-        && std::fs::read_to_string("/proc/net/route").is_ok_and(|routes| !routes.contains(link))
 }
 
 /// The engine gives the `mtu` of its configuration to its default bridge alone. Where a site had to

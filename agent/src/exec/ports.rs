@@ -12,7 +12,6 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use model::exec::{FORWARD_RESET, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, sink, split},
-    net::TcpStream,
     time::timeout,
 };
 use tokio_util::{
@@ -22,7 +21,7 @@ use tokio_util::{
 use yamux::{Config, Connection, Mode, Stream};
 
 use super::{Cut, FromClient, ToClient};
-use crate::engine::Engine;
+use crate::{engine::Engine, network::dial};
 
 /// A container on this machine takes a connection at once, or does not at all.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -103,7 +102,7 @@ async fn connect(
         return stream.read_u32().await.map(Some);
     }
     let socket = match ports.contains(&port) {
-        true => timeout(CONNECT, TcpStream::connect(SocketAddr::new(address, port))).await.ok(),
+        true => timeout(CONNECT, dial::connect(SocketAddr::new(address, port))).await.ok(),
         false => None,
     };
     let Some(Ok(mut socket)) = socket else {
@@ -137,7 +136,10 @@ async fn connect(
 mod tests {
     use std::future::poll_fn;
 
-    use tokio::{io::repeat, net::TcpListener};
+    use tokio::{
+        io::repeat,
+        net::{TcpListener, TcpStream},
+    };
     use tokio_util::compat::Compat;
 
     use super::*;

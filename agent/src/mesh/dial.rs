@@ -32,6 +32,7 @@ use super::{
     proxy::ProxyState,
     socket,
 };
+use crate::network::dial;
 
 /// A container on this host answers within a millisecond or not at all: one that was killed does not even refuse.
 pub const CONNECT: Duration = Duration::from_millis(300);
@@ -115,10 +116,10 @@ pub async fn open_local(
     let permit = proxy.gates.pass(task).ok_or(Failure::Withdrawn)?;
     let address = proxy.table.load().address_beside(first, client).unwrap_or(first);
     let connect = async {
-        match TcpStream::connect((address, port)).await {
+        match dial::connect((address, port)).await {
             // A server that listens on its host name has only the first one.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && address != first => {
-                TcpStream::connect((first, port)).await
+                dial::connect((first, port)).await
             }
             connected => connected,
         }

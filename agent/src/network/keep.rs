@@ -1,39 +1,25 @@
 //! The node's networks in its kernel and its engine: made, mended and removed.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::Path,
-    sync::PoisonError,
-    time::Duration,
-};
+use std::time::Duration;
 
 use agent_core::event::{Event, Part};
-use futures_util::future::join_all;
-use model::{
-    network::{AddressPool, base_of},
-    route::NetworkRoute,
-};
+use model::{network::AddressPool, route::NetworkRoute};
 use tokio::{
-    net::lookup_host,
     sync::{mpsc, watch},
     time::timeout,
 };
 
 use super::{
-    Networks, REMEDY,
+    Networks,
     firewall::{Firewall, engine_problem},
-    kernel, plan, ports, rules,
+    kernel, plan, ports,
+    routing::{self, Isolated},
+    rules,
 };
-use crate::{engine::Engine, resolvers::Resolvers};
+use crate::engine::Engine;
 
 /// An engine that is not there yet is no reason to wait.
 const ASK_ENGINE: Duration = Duration::from_secs(3);
-
-/// For a manager's name: a name server that is away holds no network back.
-const LOOKUP: Duration = Duration::from_secs(1);
-
-/// Where the machine's name servers are named: behind systemd's stub, in the second.
-const RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// How often everything is looked at again: an admin's mistake lasts no longer.
 const MEND: Duration = Duration::from_secs(5);
@@ -91,28 +77,16 @@ impl Networks {
         let kernel = kernel::Kernel::open()?;
         let name = plan::bridge_name(network);
         let present = kernel::index(&name)?;
-        if present.is_none() {
-            self.refuse_managers(network).await?;
-            refuse_resolvers(network, &RESOLV_CONFS.map(Path::new))?;
-        }
         let alias = plan::bridge_alias(self.0.ours.node);
         kernel.refuse_overlap(network, present, || bridges(&[&alias])).await?;
         let bridge = kernel.bridge(&name, alias, plan::bridge_address(network)).await?;
         engine.make_network(network, self.0.ours).await?;
         kernel.gateway(network, bridge).await?;
+        // First: otherwise the local routes would reset the host's connections to those addresses.
+        if !routing::is_separated(&name) {
+            self.routing().reconcile(Isolated::Separate).await?;
+        }
         kernel.routes(network, bridge).await
-    }
-
-    /// A network with a manager's address would cut this node off, also from the news of its
-    /// removal. Managers avoid that where they know each other by addresses and not by names.
-    async fn refuse_managers(&self, network: &NetworkRoute) -> Result<(), String> {
-        let managers = self.0.managers.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let found = join_all(managers.iter().map(|manager| timeout(LOOKUP, lookup_host(manager)))).await;
-        let mut addresses = found.into_iter().flatten().flatten().flatten();
-        let is_in = |at: &SocketAddr| matches!(at.ip(), IpAddr::V4(ip) if base_of(ip) == network.base);
-        addresses.find(is_in).map_or(Ok(()), |manager| {
-            Err(format!("its addresses, {}, hold the manager at {manager}; {REMEDY}", plan::whole(network)))
-        })
     }
 
     /// Removes what nobody wants any more. What containers still use stays until they are gone; whether anything is left.
@@ -180,7 +154,6 @@ impl Networks {
                     problems.extend(forwards().err());
                     problems.extend(firewall.problem());
                     problems.extend(engine_problem().await);
-                    problems.extend(hidden_resolver(&networks, &RESOLV_CONFS.map(Path::new)));
                 }
                 if problems != last {
                     last.clone_from(&problems);
@@ -207,9 +180,8 @@ impl Networks {
         // Other nodes of the same engine may have containers in it.
         engine.remove_network(crate::engine::ISOLATED).await;
         if !self.tidy(engine, Vec::new).await? {
-            return Ok(());
+            return self.routing().reconcile(Isolated::Release).await;
         }
-        // Their routes keep this machine from those addresses.
         let left: Vec<String> =
             engine.networks(self.0.ours).await?.into_iter().map(|(name, _)| name).collect();
         Err(format!(
@@ -227,7 +199,8 @@ impl Networks {
         for name in bridges(&["", &plan::bridge_alias(self.0.ours.node)]) {
             kernel::Kernel::open()?.remove_bridge(&name).await?;
         }
-        rules::remove(self.0.ours.node).await
+        rules::remove(self.0.ours.node).await?;
+        self.routing().reconcile(Isolated::Release).await
     }
 }
 
@@ -250,23 +223,6 @@ async fn reattach(engine: &Engine, networks: &[NetworkRoute]) -> Result<(), Stri
         }
     }
     Ok(())
-}
-
-/// A network with the address of a name server would take all names from this machine.
-fn refuse_resolvers(network: &NetworkRoute, files: &[&Path]) -> Result<(), String> {
-    let mut servers = files.iter().flat_map(|file| Resolvers::new(file).list());
-    let is_in = |server: &IpAddr| matches!(server, IpAddr::V4(ip) if base_of(*ip) == network.base);
-    servers.find(is_in).map_or(Ok(()), |server| {
-        Err(format!("its addresses, {}, hold the name server {server}; {REMEDY}", plan::whole(network)))
-    })
-}
-
-/// A name server that DHCP or a VPN has brought since its network was made. It is only told:
-/// tasks that need no outside names still work.
-fn hidden_resolver(networks: &[NetworkRoute], files: &[&Path]) -> Option<String> {
-    networks.iter().find_map(|network| {
-        refuse_resolvers(network, files).err().map(|error| format!("network {}: {error}", network.name))
-    })
 }
 
 /// The engine turns forwarding on when it starts; `sysctl --system` may turn it off again.
@@ -292,7 +248,7 @@ fn bridges(aliases: &[&str]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::path::Path;
 
     use futures_util::FutureExt as _;
     use model::id::{ClusterId, NetworkId, NodeId};
@@ -304,7 +260,7 @@ mod tests {
     #[tokio::test]
     async fn network_that_is_made_for_a_container_while_others_are_mended_stays() {
         let ours = Ours { cluster: ClusterId(1), node: NodeId(u64::MAX) };
-        let networks = Networks::new(ours, Path::new(""), Arc::default(), 0);
+        let networks = Networks::new(ours, Path::new(""), false, 0);
         let (network, name, base) = (NetworkId(1), "shop".into(), [10, 128, 0, 0].into());
         let new = NetworkRoute { network, name, base, number: 1, internal: false };
         let options = json!({ "com.docker.network.bridge.name": plan::bridge_name(&new) });
@@ -322,26 +278,5 @@ mod tests {
         drop(making);
         assert_eq!(tidying.await, Ok(true));
         assert_eq!(heard.try_iter().find(|call| call.starts_with("DELETE")), None);
-    }
-
-    #[tokio::test]
-    async fn network_that_holds_the_address_of_a_manager_or_a_name_server_is_not_made() {
-        let managers = Arc::new(Mutex::new(vec!["10.64.0.1:7420".into(), "10.128.0.10:7420".into()]));
-        let networks =
-            Networks::new(Ours { cluster: ClusterId(1), node: NodeId(1) }, Path::new(""), managers, 0);
-        let at = |second| {
-            let (network, name, base) = (NetworkId(1), "shop".into(), [10, second, 0, 0].into());
-            NetworkRoute { network, name, base, number: 1, internal: false }
-        };
-        let refusal = networks.refuse_managers(&at(128)).await.unwrap_err();
-        assert!(refusal.contains("the manager at 10.128.0.10:7420"), "{refusal}");
-        assert_eq!(networks.refuse_managers(&at(129)).await, Ok(()));
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "nameserver 10.130.0.53\n").unwrap();
-        let refusal = refuse_resolvers(&at(130), &[file.path()]).unwrap_err();
-        assert!(refusal.contains("the name server 10.130.0.53"), "{refusal}");
-        assert_eq!(refuse_resolvers(&at(129), &[file.path()]), Ok(()));
-        let later = hidden_resolver(&[at(129), at(130)], &[file.path()]);
-        assert_eq!(later, Some(format!("network shop: {refusal}")));
     }
 }

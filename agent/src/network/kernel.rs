@@ -14,7 +14,11 @@ use rtnetlink::{
 };
 use rustix::{
     io::Errno,
-    net::{AddressFamily, SocketType, netdevice::name_to_index, socket},
+    net::{
+        AddressFamily, SocketType,
+        netdevice::{index_to_name, name_to_index},
+        socket,
+    },
 };
 
 use super::{REMEDY, STILL_TAKEN, plan};
@@ -22,7 +26,7 @@ use super::{REMEDY, STILL_TAKEN, plan};
 /// No link has this index.
 const NO_LINK: u32 = 0;
 /// The table that says what is this host itself.
-const LOCAL_TABLE: u32 = 255;
+pub const LOCAL_TABLE: u32 = 255;
 /// How often the routes are asked for while they keep changing.
 const MAX_DUMPS: u32 = 5;
 /// `NET_ADDR_SET` of linux/netdevice.h, as sysfs shows it.
@@ -44,6 +48,10 @@ impl Kernel {
     pub fn open() -> Result<Self, String> {
         let (connection, handle, _) = new_connection().map_err(|error| format!("netlink: {error}"))?;
         Ok(Self { handle, connection: tokio::spawn(connection).abort_handle() })
+    }
+
+    pub fn handle(&self) -> &Handle {
+        &self.handle
     }
 
     /// The bridge of this name, up, made when it is missing; its index. It gets the alias if it
@@ -132,7 +140,7 @@ impl Kernel {
         Ok(found)
     }
 
-    /// A network whose addresses this machine reaches elsewhere would cut that off. `own` names
+    /// A network cannot share addresses with a subnet of one of this machine's links. `own` names
     /// this node's bridges.
     pub async fn refuse_overlap(
         &self,
@@ -142,7 +150,8 @@ impl Kernel {
     ) -> Result<(), String> {
         for route in self.all_routes().await? {
             if let Some((base, length)) = foreign(&route, bridge.unwrap_or(NO_LINK))
-                && clashes(network.base, base, length, is_connected(&route))
+                && is_connected(&route)
+                && clashes(network.base, base, length, true)
             {
                 let leads_to = |name: &String| {
                     index(name)
@@ -154,8 +163,7 @@ impl Kernel {
                     return Err(STILL_TAKEN.to_owned());
                 }
                 return Err(format!(
-                    "its addresses, {}, overlap {base}/{length}, which this machine reaches by another way; change that \
-                     route, or {REMEDY}",
+                    "its addresses, {}, overlap {base}/{length}, a subnet of this machine; {REMEDY}",
                     plan::whole(network)
                 ));
             }
@@ -164,7 +172,7 @@ impl Kernel {
     }
 
     /// Those of IPv4, in all tables.
-    async fn all_routes(&self) -> Result<Vec<RouteMessage>, String> {
+    pub async fn all_routes(&self) -> Result<Vec<RouteMessage>, String> {
         let dump = || self.handle.route().dump().match_family(packet_route::AddressFamily::Inet).execute();
         let mut tries = 1..MAX_DUMPS;
         loop {
@@ -178,7 +186,7 @@ impl Kernel {
 }
 
 /// A route that the netlink library cannot read must not keep a machine out of all networks.
-fn readable(dump: Vec<Result<RouteMessage, Error>>) -> Result<Vec<RouteMessage>, Error> {
+pub fn readable<T>(dump: Vec<Result<T, Error>>) -> Result<Vec<T>, Error> {
     let is_unread = |route: &_| {
         matches!(route, Err(Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { .. })))
     };
@@ -199,6 +207,11 @@ pub fn index(name: &str) -> Result<Option<u32>, String> {
         Err(Errno::NODEV) => Ok(None),
         Err(error) => Err(format!("link {name}: {error}")),
     }
+}
+
+/// A link's name; `None` when the link is gone.
+pub fn name(index: u32) -> Option<String> {
+    index_to_name(socket(AddressFamily::INET, SocketType::DGRAM, None).ok()?, index).ok()
 }
 
 /// So it is with a new bridge, and with one that the engine has made again after a boot.
@@ -247,6 +260,11 @@ fn clashes(network: Ipv4Addr, base: Ipv4Addr, length: u8, connected: bool) -> bo
     let mask = u32::MAX.checked_shl(u32::from(32 - shared)).unwrap_or(0);
     let same = (u32::from(base) ^ u32::from(network)) & mask == 0;
     same && length > 0 && (length >= 16 || connected)
+}
+
+/// Takes this error for success.
+pub fn ignore(result: Result<(), Error>, number: Errno) -> Result<(), Error> {
+    result.or_else(|error| if is(&error, number) { Ok(()) } else { Err(error) })
 }
 
 fn is(error: &Error, number: Errno) -> bool {

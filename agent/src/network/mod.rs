@@ -8,14 +8,17 @@
 //!
 //! Read in this order: `plan` (names and addresses), `kernel` (links and routes), `ports`
 //! (containers that are off their bridge), `rules` (nftables), `firewall` (what the host's own
-//! rules break), `resolver` (where containers ask for names), this file, then `keep`.
+//! rules break), `resolver` (where containers ask for names), this file, then `keep`. `routing` keeps
+//! these addresses out of the host's own traffic, and `dial` connects to containers.
 
+pub mod dial;
 mod firewall;
 pub mod keep;
 mod kernel;
 pub mod plan;
 pub mod ports;
 pub mod resolver;
+pub mod routing;
 mod rules;
 
 use std::{
@@ -28,7 +31,8 @@ use std::{
 use model::{id::NetworkId, route::NetworkRoute, runtime::Runtime};
 use tokio::sync::Mutex;
 
-use crate::{ours::Ours, renew::Addresses};
+use crate::ours::Ours;
+use routing::Routing;
 
 /// Ends what is said of a network that waits for the end of a former one.
 pub const STILL_TAKEN: &str =
@@ -46,7 +50,7 @@ struct Inner {
     ours: Ours,
     /// The agent's.
     directory: PathBuf,
-    managers: Addresses,
+    routing: Routing,
     /// Where this node is dialled; 0: nowhere.
     mesh_port: u16,
     /// Made, or being made: one at a time.
@@ -54,15 +58,19 @@ struct Inner {
 }
 
 impl Networks {
-    /// None made yet.
-    pub fn new(ours: Ours, agent: &Path, managers: Addresses, mesh_port: u16) -> Self {
+    /// None made yet. `had_proxy`: see [`Routing::new`].
+    pub fn new(ours: Ours, agent: &Path, had_proxy: bool, mesh_port: u16) -> Self {
         Self(Arc::new(Inner {
             ours,
             directory: agent.to_owned(),
-            managers,
+            routing: Routing::new(had_proxy),
             mesh_port,
             made: Mutex::default(),
         }))
+    }
+
+    pub fn routing(&self) -> &Routing {
+        &self.0.routing
     }
 
     /// The file that a container in these networks gets as its `/etc/resolv.conf`.

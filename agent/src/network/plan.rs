@@ -40,6 +40,8 @@ pub fn is_bridge_name(name: &str) -> bool {
 
 /// Bits of a network's prefix.
 pub const LENGTH: u8 = 16;
+/// Bits of the prefix of a node's part.
+pub const NODE_LENGTH: u8 = 24;
 
 /// `10.128.0.0/16`
 pub fn whole(network: &NetworkRoute) -> String {
@@ -48,7 +50,7 @@ pub fn whole(network: &NetworkRoute) -> String {
 
 /// `10.128.3.0/24`: this node's containers.
 pub fn own(network: &NetworkRoute) -> String {
-    format!("{}/24", first(network))
+    format!("{}/{NODE_LENGTH}", first(network))
 }
 
 /// `10.128.3.0`: no container's.

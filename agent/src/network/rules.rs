@@ -21,7 +21,15 @@ pub async fn replace(
     mesh_port: u16,
     networks: impl Iterator<Item = &NetworkRoute>,
 ) -> Result<(), String> {
-    nft(&table(node, mesh_port, networks)).await.map(drop).map_err(|error| error.to_string())
+    apply(&table(node, mesh_port, networks)).await
+}
+
+/// Runs a script of `nft` as one transaction.
+///
+/// # Errors
+/// As [`replace`].
+pub async fn apply(script: &str) -> Result<(), String> {
+    nft(script).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// The table with what it has counted since it was replaced; empty if it cannot be read.

@@ -13,7 +13,10 @@ use futures_util::future::try_join_all;
 use model::probe::{Check, program_of};
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::engine::{Engine, lacks_containerd};
+use crate::{
+    engine::{Engine, lacks_containerd},
+    network::dial,
+};
 
 /// The least time that an engine has to show that it answers.
 const ENGINE_ANSWERS: Duration = Duration::from_secs(1);
@@ -59,7 +62,7 @@ async fn answer(engine: &Engine, request: &ProbeRequest) -> Result<(), String> {
 }
 
 async fn connect(address: SocketAddrV4) -> Result<TcpStream, String> {
-    TcpStream::connect(address).await.map_err(|error| match error.kind() {
+    dial::connect(address).await.map_err(|error| match error.kind() {
         std::io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         _ => error.to_string(),
     })
