@@ -6,6 +6,7 @@ mod ingress;
 mod networks;
 mod sessions;
 mod settings;
+mod site_addresses;
 mod stacks;
 
 use std::net::SocketAddr;
