@@ -57,7 +57,7 @@ pub(super) fn order_for_volumes(section: &Section<'_>, spec: &mut ServiceSpec) {
     }
 }
 
-/// Tells which keys beside the image `deploy` has replaced.
+/// Refuses keys beside the image that `deploy` contradicts, as Compose does.
 pub(super) fn note_overruled(
     section: &Section<'_>,
     has_scale: bool,
@@ -78,8 +78,9 @@ pub(super) fn note_overruled(
         ("mem_reservation", differs(old.memory_reserve, new.memory_reserve), "resources"),
     ] {
         if is_replaced {
-            let text = format!("deploy says otherwise with {by}, and that holds; write one of them");
-            section.notes.remark(&section.at(key), Verdict::Ignored(text));
+            section
+                .notes
+                .problem(&section.at(key), format!("conflicts with {by} in deploy; write one of them"));
         }
     }
 }
@@ -87,8 +88,7 @@ pub(super) fn note_overruled(
 fn limit_of_pids(section: &mut Section<'_>, key: &str) -> u32 {
     let limit =
         section.read(key, |text| text.parse::<i64>().map_err(|_| format!("\"{text}\" is no whole number")));
-    // -1 is no limit to Docker; ours is high enough for that.
-    limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or_default()
+    limit.map_or(0, |limit| u32::try_from(limit).unwrap_or(swarm::UNLIMITED_PIDS))
 }
 
 pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
@@ -110,8 +110,9 @@ pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         other => section.notes.problem(&section.at("mode"), format!("\"{other}\" is no mode")),
     }
     if has_count && spec.mode == Mode::Global {
-        let text = "a global service has one on each node; write mode: replicated, or constraints";
-        section.notes.remark(&section.at("replicas"), Verdict::Ignored(text.to_owned()));
+        let text =
+            "a global service has one replica on each node; remove replicas, or write mode: replicated";
+        section.notes.problem(&section.at("replicas"), text);
     }
     spec.labels.extend(section.labels("labels"));
     if let Some(mut resources) = section.section("resources") {
@@ -121,8 +122,7 @@ pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
             own.memory_limit = limits.bytes("memory").unwrap_or(own.memory_limit);
             let pids = limit_of_pids(&mut limits, "pids");
             if pids.min(own.pids_limit) != 0 && pids != own.pids_limit {
-                let text = "the higher of this and pids_limit holds; write one of them";
-                limits.notes.remark(&limits.at("pids"), Verdict::Mapped(text.to_owned()));
+                limits.notes.problem(&limits.at("pids"), "conflicts with pids_limit; write one of them");
             }
             own.pids_limit = own.pids_limit.max(pids);
             limits.finish();
@@ -165,10 +165,14 @@ pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
     if let Some(placement) = section.section("placement") {
         self::placement(placement, spec);
     }
-    section.ignore(&[
-        ("rollback_config", "a rollback goes as fast as an update, and changes only routes while the former replicas stand by"),
-        ("endpoint_mode", "NAME is one address and tasks.NAME those of all replicas, always"),
-    ]);
+    section.ignore(&[(
+        "rollback_config",
+        "a rollback goes as fast as an update, and changes only routes while the former replicas stand by",
+    )]);
+    if section.choice("endpoint_mode", &[("vip", false), ("dnsrr", true)]) == Some(true) {
+        let why = "NAME is one address and tasks.NAME those of all replicas, always";
+        section.notes.remark(&section.at("endpoint_mode"), Verdict::Ignored(why.to_owned()));
+    }
     section.finish();
 }
 

@@ -22,7 +22,7 @@ pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts
         let ids = device.texts("device_ids");
         let capabilities = device.texts("capabilities");
         let count = device.text("count");
-        device.ignore(&[("options", "a device's CDI specification says what it needs")]);
+        device.refuse(&[("options", "write the options in the device's CDI specification")]);
         device.finish();
         if driver == "cdi" {
             by_cdi(&ids, &path, notes, counted);
@@ -57,7 +57,13 @@ pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts
 /// Devices by their names of CDI, such as `nvidia.com/gpu=0`.
 pub(super) fn by_cdi(ids: &[String], path: &str, notes: &Notes, counted: &mut Counts) {
     for id in ids {
-        add(counted, id.split_once('=').map_or(id.as_str(), |(kind, _)| kind), 1);
+        let kind = id.split_once('=').map_or(id.as_str(), |(kind, _)| kind);
+        // GPUs are interchangeable. Another camera or disk would deliver other data.
+        if kind != id && !kind.ends_with("/gpu") {
+            let instead = format!("write its path in devices, or x-orch: {{ device: {kind}=1 }} for any one");
+            notes.problem(path, format!("device \"{id}\" cannot be chosen by name; {instead}"));
+        }
+        add(counted, kind, 1);
     }
     notes.remark(path, Verdict::Mapped("one of its kind for each name: the managers choose which".into()));
 }

@@ -11,14 +11,15 @@ use super::{
     env_file,
     section::{Notes, Section, pair, scalar},
 };
-use crate::exit::Failure;
+use crate::{exit::Failure, spec::check_env_name};
 
 /// What its containers get. `variables` are those of its project.
 pub(super) fn read(
     section: &mut Section<'_>,
     variables: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let pairs = section.pairs("environment");
+    let mut pairs = section.pairs("environment");
+    pairs.retain(|(name, _)| section.notes.check(&section.at("environment"), check_env_name(name)).is_some());
     let own = pairs.iter().filter_map(|pair| passed_on(pair.clone(), variables));
     let own: BTreeMap<String, String> = own.collect();
     // Compose interpolates an `env_file` with `environment`, which project variables override
@@ -81,5 +82,9 @@ fn raw(file: &Path, variables: &BTreeMap<String, String>) -> Result<Vec<(String,
         .lines()
         .map(str::trim_start)
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    Ok(lines.map(pair).filter_map(|pair| passed_on(pair, variables)).collect())
+    let pairs: Vec<_> = lines.map(pair).collect();
+    for (name, _) in &pairs {
+        check_env_name(name).map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
+    }
+    Ok(pairs.into_iter().filter_map(|pair| passed_on(pair, variables)).collect())
 }

@@ -32,6 +32,18 @@ pub(super) fn own_flags(
     problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
 }
 
+/// Refuses the keys of a service that `file` in its `x-orch` would replace.
+pub(super) fn refuse_beside_file(service: &Section<'_>) {
+    if service.peek(OWN).is_none_or(|flags| flags["file"].is_null()) {
+        return;
+    }
+    for key in service.remaining().filter(|key| !["image", "build", "profiles"].contains(&key.as_str())) {
+        service
+            .notes
+            .problem(&service.at(key), "file in x-orch replaces this key; move the setting into that file");
+    }
+}
+
 /// What `x-orch` of a job has beside those.
 #[derive(Args)]
 struct OfJob {
@@ -70,8 +82,7 @@ pub(super) fn scheduled(flags: Value, spec: &ServiceSpec, service: &Section<'_>)
     let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
     note_dropped(&set.create, spec, &cron.job, service);
     if !spec.ports.is_empty() {
-        let text = "it runs by a schedule, and a job publishes no port";
-        service.notes.remark(&service.at("ports"), Verdict::Ignored(text.to_owned()));
+        service.notes.problem(&service.at("ports"), "a scheduled job cannot publish ports; remove ports");
     }
     Ok(CronSpec { name: super::cron_name(&spec.name), ..cron })
 }
@@ -96,15 +107,15 @@ fn keep_names(create: &mut Create, spec: &ServiceSpec) {
     }
 }
 
-/// Tells what flags have taken out of the file's lists, such as `extra_hosts`.
+/// Refuses flags that take entries out of the file's lists, such as `extra_hosts`.
 fn note_dropped(create: &Create, before: &ServiceSpec, after: &ServiceSpec, service: &Section<'_>) {
     if create.file.is_some() {
-        let text = "file is the whole declaration, with name and networks: keys beside x-orch have no effect";
+        let text = "file is the whole declaration, with name, image and networks";
         service.notes.remark(&service.at(OWN), Verdict::Mapped(text.to_owned()));
     }
     let (before, after) = (&before.template.container.runtime, &after.template.container.runtime);
     for text in spec::runtime::dropped(&create.flags.runtime, before, after) {
-        service.notes.remark(&service.at(OWN), Verdict::Mapped(text));
+        service.notes.problem(&service.at(OWN), format!("{text}; write the whole list in one place"));
     }
 }
 

@@ -180,7 +180,7 @@ fn only_keys(value: &Value, known: &[&str]) -> Result<(), String> {
     unknown.map_or(Ok(()), |key| Err(format!("there is no key {key}, only {}", known.join(", "))))
 }
 
-/// Tells of services that two included projects define, each in its way.
+/// Refuses services that two included projects define, each in its way.
 fn note_namesakes(earlier: &Value, later: &Value, notes: &Notes) {
     let own = |service: &Value| {
         let mut service = service.as_object()?.clone();
@@ -189,8 +189,8 @@ fn note_namesakes(earlier: &Value, later: &Value, notes: &Notes) {
     };
     for (name, service) in later["services"].as_object().into_iter().flatten() {
         if own(&earlier["services"][name]).is_some_and(|first| Some(first) != own(service)) {
-            let why = "two included files define it: they are one service, with the first one's values";
-            notes.remark(&format!("include: services.{name}"), Verdict::Ignored(why.to_owned()));
+            let why = "two included files define this service differently; rename one, or list both files in one path";
+            notes.problem(&format!("services.{name}"), why);
         }
     }
 }
@@ -235,6 +235,7 @@ fn parse(
     for Tree(written) in read(options(PropertySyntax::default())).unwrap_or_default() {
         note_unset(&written, variables, notes);
     }
+    documents.iter().for_each(|Tree(tree)| notes.document(file, tree.clone()));
     documents.into_iter().map(mapping).collect()
 }
 

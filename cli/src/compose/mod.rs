@@ -1,21 +1,24 @@
 //! Compose files as declarations of this cluster.
 //!
 //! In come files, out come networks, secrets, configs and services, in the order in which they start, and
-//! a remark for each key that means something else here, or nothing. The YAML, its variables, anchors and
-//! merge keys are read by a library; which key means what is said here, by hand, since the cluster's own
-//! words differ.
+//! a remark for each key that means something else here. A value that changes data or access is carried
+//! out or refused, never dropped. The YAML, its variables, anchors and merge keys are read by a library;
+//! which key means what is said here, by hand, since the cluster's own words differ.
 //!
 //! Names: service `db` of stack `ispyb` is `ispyb_db` in the cluster, as in Swarm, and `db` to the
 //! services of its networks. So two stacks may both have a `db`.
 //!
 //! Read in this order: this file, `load` (files to a tree), `section` (a tree's keys, and what became of
-//! them), `service`, `deploy`, `environment`, `volume`, `port`, `device`.
+//! them), `service`, `deploy`, `environment`, `volume`, `volumes_from`, `port`, `device`, `keys` (what is
+//! not implemented).
 
 mod deploy;
 mod device;
 mod environment;
 mod flags;
+mod keys;
 mod load;
+mod origin;
 mod port;
 mod section;
 mod service;
@@ -23,6 +26,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod volume;
+mod volumes_from;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -104,6 +108,8 @@ pub struct StackFile {
     pub name: String,
     /// Its value.
     pub value: Vec<u8>,
+    /// Its own labels, which go on top of the stack's and may say which team owns it.
+    pub labels: BTreeMap<String, String>,
 }
 
 impl std::fmt::Debug for StackFile {
@@ -356,7 +362,8 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         .into_iter()
         .map(|(name, section)| service::convert(&name, section, &known, &mut said))
         .collect();
-    let service::Said { mut crons, may_end, links } = said;
+    let service::Said { mut crons, may_end, links, volumes_from } = said;
+    volumes_from::apply(volumes_from, &mut specs, &known, notes);
     let complete: BTreeSet<String> = known.complete.iter().map(|name| known.scoped(name)).collect();
     for name in may_end
         .iter()
@@ -384,8 +391,8 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
             spec.mode = Mode::Replicated(1);
         }
         if !std::mem::take(&mut spec.ports).is_empty() {
-            let text = "others wait for its end, and a job publishes no port";
-            notes.remark(&format!("{path}.ports"), Verdict::Ignored(text.to_owned()));
+            let text = "other services wait for its completion, and a job cannot publish ports; remove ports";
+            notes.problem(&format!("{path}.ports"), text);
         }
     }
     let all = || specs.iter().chain(crons.iter().map(|cron| &*cron.job));
@@ -469,8 +476,9 @@ fn networks(sections: Vec<(String, Section<'_>)>, known: &mut Known) -> Vec<Netw
         let driver = section.text("driver");
         let is_host = in_cluster == "host" || driver.as_deref() == Some("host");
         if driver.is_some_and(|driver| !["bridge", "overlay", "host"].contains(&&*driver)) {
-            let text = "it is a network of the cluster as any other: machines outside reach its services by published ports";
-            section.notes.remark(&section.at("driver"), Verdict::Ignored(text.to_owned()));
+            let text =
+                "only bridge, overlay and host are supported; publish ports, or write network_mode: host";
+            section.notes.problem(&section.at("driver"), text);
         }
         let labels = section.labels("labels").into_iter().collect();
         let internal = section.flag("internal").unwrap_or_default();
@@ -478,13 +486,23 @@ fn networks(sections: Vec<(String, Section<'_>)>, known: &mut Known) -> Vec<Netw
             "attachable",
             "containers of `docker run` join the engine's network of a node; `docker network ls` names it",
         );
-        section.ignore(&[
-            ("driver_opts", "networks of the cluster have no drivers; services reach each other over TLS"),
-            ("ipam", "addresses come from the cluster's pool: orchctl network pool"),
-            ("enable_ipv4", "networks have IPv4 addresses"),
-            ("enable_ipv6", "networks have IPv4 addresses"),
-            ("encrypted", "nodes always talk over TLS"),
-        ]);
+        if internal && (is_external || is_host) {
+            let text = "only a network that the stack creates can be made internal; remove the key";
+            section.notes.problem(&section.at("internal"), text);
+        }
+        for (option, _) in section.labels("driver_opts") {
+            let path = section.at("driver_opts");
+            if let Some(why) = section.notes.check(&path, declaration::swarm::network_option(&option)) {
+                section.notes.remark(&path, Verdict::Ignored(why.to_owned()));
+            }
+        }
+        if section.flag("enable_ipv4") == Some(false) {
+            section
+                .notes
+                .problem(&section.at("enable_ipv4"), "networks have IPv4 addresses only; remove the key");
+        }
+        section.refuse(keys::UNSUPPORTED_NETWORK);
+        section.ignore(&[("encrypted", "nodes always talk over TLS")]);
         section.finish();
         known.networks.insert(name, (!is_host).then(|| in_cluster.clone()));
         if !is_external && !is_host {
@@ -527,6 +545,9 @@ fn files(
     for (name, mut section) in sections {
         let notes = section.notes;
         let (in_cluster, is_external) = named(&name, &mut section, known);
+        if ["file", "environment", "content"].into_iter().filter(|key| section.has(key)).count() > 1 {
+            notes.problem(&section.path, "file, environment and content conflict; write one of them");
+        }
         let key = ["environment", "content"].into_iter().find(|key| section.has(key));
         let path = section.at(key.unwrap_or("file"));
         let from_file = section
@@ -537,15 +558,8 @@ fn files(
             value.ok_or_else(|| format!("{variable} is not set"))
         });
         let value = from_file.or(from_variable).or(section.text("content").map(|text| Ok(text.into_bytes())));
-        section.ignore(&[
-            ("labels", "secrets and configs get the labels that all services have"),
-            ("driver", "secrets lie in the cluster"),
-            ("driver_opts", "secrets lie in the cluster"),
-            (
-                "template_driver",
-                "its braces are not filled in; orchctl config create --template makes one for external: true",
-            ),
-        ]);
+        let labels = section.labels("labels").into_iter().collect();
+        section.refuse(keys::UNSUPPORTED_ITEM);
         section.finish();
         match value {
             None if !is_external => notes.problem(&path, "a file, a variable or external: true is needed"),
@@ -556,7 +570,7 @@ fn files(
                     bytes => Err(format!("it has {bytes} bytes, and a {kind} needs 1 to {MAX_VALUE}")),
                 };
                 files.push(match value.and_then(fitting) {
-                    Ok(value) => Ok(StackFile { kind, name, value }),
+                    Ok(value) => Ok(StackFile { kind, name, value, labels }),
                     Err(why) => Err(Unreadable { kind, name, path, why }),
                 });
             }
@@ -611,8 +625,9 @@ fn note_needs_without_replicas(specs: &[ServiceSpec], stack: &str, notes: &Notes
     }
 }
 
-/// Tells of names that several services have in one network. With Compose such an alias leads to
-/// all of them, and the name of a link holds only for the service that has the link.
+/// Refuses a name that several services have in one network: clients would reach only one of them.
+/// With Compose such an alias leads to all of them, and the name of a link holds only for the service
+/// that has the link. A shared host name takes no service's name away, and gets a remark.
 fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
     let mut called: BTreeMap<(&str, String), BTreeSet<&str>> = BTreeMap::new();
     for spec in specs {
@@ -625,12 +640,24 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
         }
     }
     for ((network, name), services) in called.into_iter().filter(|(_, services)| services.len() > 1) {
+        let has_name = |spec: &&ServiceSpec| {
+            spec.template.container.networks.iter().any(|own| own == network)
+                && spec.names_in(network).any(|own| own.eq_ignore_ascii_case(&name))
+        };
         let how = format!(
             "{} are called {name} there, by aliases, links or host names, and everybody finds only one \
              of them by it; give each a name of its own",
             services.into_iter().collect::<Vec<_>>().join(" and ")
         );
-        notes.remark(&format!("networks.{}", short(network, stack)), Verdict::Mapped(how));
+        let mut named = specs.iter().filter(has_name);
+        match named.nth(1) {
+            Some(second) => {
+                let path =
+                    format!("services.{}.networks.{}", short(&second.name, stack), short(network, stack));
+                notes.problem(&path, how);
+            }
+            None => notes.remark(&format!("networks.{}", short(network, stack)), Verdict::Mapped(how)),
+        }
     }
 }
 

@@ -7,7 +7,10 @@ use model::{
 };
 use serde_json::Value;
 
-use super::section::{Section, Verdict, scalar};
+use super::{
+    keys,
+    section::{Section, Verdict, scalar},
+};
 use crate::value::Published;
 
 /// The most ports of one range.
@@ -28,10 +31,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec
                 protocol: section.text("protocol").unwrap_or_default(),
                 on_host: section.read("mode", swarm::is_host_mode).unwrap_or_default(),
             };
-            section.ignore(&[
-                ("name", "ports have no names"),
-                ("app_protocol", "x-orch: publish: published=80,target=8080,http is for HTTP"),
-            ]);
+            section.ignore(keys::IGNORED_PORT);
             section.finish();
             Ok(port)
         }
@@ -41,9 +41,10 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec
     {
         // Opened on every node it would be reached by those whom the address kept out.
         let text = format!(
-            "not published: it was for {address} only. Write it without the address to open it on every server node"
+            "a port cannot be published on {address} only. Remove the address to open it on every server node; or \
+             remove the entry, and use the service's name or orchctl port-forward"
         );
-        notes.remark(&path, Verdict::Ignored(text));
+        notes.problem(&path, text);
         return Vec::new();
     }
     let published = notes.check(&path, port.all());

@@ -1,12 +1,17 @@
 //! Mappings of a Compose file, read key by key. What becomes of each key is noted, and a key that nobody
 //! asked for is a mistake: none is ignored in silence.
 
-use std::{cell::RefCell, time::Duration};
+use std::{
+    cell::RefCell,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use model::validate::Problem;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::origin;
 use crate::value;
 
 /// What became of a key.
@@ -17,7 +22,7 @@ pub enum Verdict {
     Honoured,
     /// It means nearly the same; how.
     Mapped(String),
-    /// It has no effect; what to write instead, or why nothing is lost.
+    /// It has no effect, which changes neither data nor access; why nothing is lost.
     Ignored(String),
     /// The stack cannot be deployed with it; what is wrong.
     Refused(String),
@@ -38,6 +43,8 @@ pub struct Remark {
 pub struct Notes {
     remarks: RefCell<Vec<Remark>>,
     problems: RefCell<Vec<Problem>>,
+    /// Every YAML document that was read, with its file.
+    documents: RefCell<Vec<(PathBuf, Value)>>,
 }
 
 impl Notes {
@@ -51,7 +58,17 @@ impl Notes {
 
     /// Notes a mistake.
     pub fn problem(&self, path: &str, message: impl Into<String>) {
-        self.problems.borrow_mut().push(Problem { path: path.to_owned(), message: message.into() });
+        let problem = Problem { path: path.to_owned(), message: message.into() };
+        let mut problems = self.problems.borrow_mut();
+        // Files that name their project are read twice.
+        if !problems.contains(&problem) {
+            problems.push(problem);
+        }
+    }
+
+    /// Records a document, so that problems can name its file.
+    pub fn document(&self, file: &Path, tree: Value) {
+        self.documents.borrow_mut().push((file.to_owned(), tree));
     }
 
     /// The value, or `None` and a mistake more.
@@ -59,9 +76,16 @@ impl Notes {
         value.map_err(|message| self.problem(path, message)).ok()
     }
 
-    /// Everything.
+    /// The remarks, and the problems, each with the files that contain its key.
     pub fn into_parts(self) -> (Vec<Remark>, Vec<Problem>) {
-        (self.remarks.into_inner(), self.problems.into_inner())
+        let (documents, mut problems) = (self.documents.into_inner(), self.problems.into_inner());
+        for problem in &mut problems {
+            let files = origin::files(&documents, &problem.path);
+            if !files.is_empty() {
+                problem.message = format!("{} (in {})", problem.message, files.join(" or "));
+            }
+        }
+        (self.remarks.into_inner(), problems)
     }
 }
 
@@ -100,6 +124,11 @@ impl<'n> Section<'n> {
         (!value.is_null()).then_some(value)
     }
 
+    /// A value that stays to be taken.
+    pub fn peek(&self, key: &str) -> Option<&Value> {
+        self.keys.get(key)
+    }
+
     /// Whether it says something of a key.
     pub fn has(&self, key: &str) -> bool {
         self.keys.get(key).is_some_and(|value| !value.is_null())
@@ -112,7 +141,30 @@ impl<'n> Section<'n> {
         Some(value)
     }
 
-    /// Keys that have no effect, each with what to write instead.
+    /// Refuses keys that are not implemented, each with what to write instead. A key whose value
+    /// is empty, false, 0 or `default` asks for nothing, and is accepted.
+    pub fn refuse(&mut self, keys: &[(&str, &str)]) {
+        for (key, instead) in keys {
+            if self.keys.remove(*key).is_some_and(|value| !is_unset(&value)) {
+                self.notes.problem(&self.at(key), format!("not supported; {instead}"));
+            }
+        }
+    }
+
+    /// Takes a key if its value is one of `defaults`, which describe what the cluster does anyway.
+    pub fn accept(&mut self, key: &str, defaults: &[&str]) {
+        if self.keys.get(key).and_then(scalar).is_some_and(|value| defaults.contains(&&*value)) {
+            self.take(key);
+        }
+    }
+
+    /// The keys that have not been taken yet.
+    pub fn remaining(&self) -> impl Iterator<Item = &String> {
+        self.keys.iter().filter(|(key, value)| !key.starts_with("x-") && !value.is_null()).map(|(key, _)| key)
+    }
+
+    /// Keys that have no effect, each with the reason. Only for keys that change neither data nor
+    /// access; all others go to [`refuse`](Self::refuse).
     pub fn ignore(&mut self, keys: &[(&str, &str)]) {
         for (key, instead) in keys {
             if self.keys.remove(*key).is_some() {
@@ -233,11 +285,21 @@ impl<'n> Section<'n> {
     pub fn finish(mut self) {
         // At the top it may hold an anchor.
         if !self.path.is_empty() {
-            self.ignore(&[("x-orch", "it is read only in a service, beside image")]);
+            self.refuse(&[("x-orch", "move x-orch into a service, beside image")]);
         }
         for key in self.keys.keys().filter(|key| !key.starts_with("x-")) {
             self.notes.problem(&self.at(key), "there is no such key in the Compose specification");
         }
+    }
+}
+
+/// Whether a value asks for nothing.
+pub fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Array(list) => list.iter().all(is_unset),
+        Value::Object(keys) => keys.values().all(is_unset),
+        other => scalar(other)
+            .is_none_or(|text| ["", "0", "default"].contains(&&*text) || truth(&text) == Ok(false)),
     }
 }
 

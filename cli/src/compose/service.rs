@@ -1,4 +1,4 @@
-//! One service of a file: each key of the specification, honoured, mapped with a remark, or named with what
+//! One service of a file: each key of the specification, honoured, mapped with a remark, or refused with what
 //! to write instead.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,10 +18,11 @@ use super::{
     Known, NAMESPACE,
     deploy::{deploy, note_overruled, order_for_volumes, platform, resources, restart},
     device, env_file, environment,
-    flags::{OWN, job_flags, own_flags, scheduled, take_job_flags},
-    port,
+    flags::{OWN, job_flags, own_flags, refuse_beside_file, scheduled, take_job_flags},
+    keys, port,
     section::{Section, Verdict, scalar},
     short, volume,
+    volumes_from::{self, VolumesFrom},
 };
 use crate::{spec, value, value::Published};
 
@@ -39,10 +40,13 @@ pub(super) struct Said {
     pub may_end: Vec<String>,
     /// Who calls whom how.
     pub links: Vec<[String; 3]>,
+    /// Services that inherit the mounts of others.
+    pub volumes_from: Vec<VolumesFrom>,
 }
 
 /// A service as the cluster has it.
 pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said: &mut Said) -> ServiceSpec {
+    refuse_beside_file(&section);
     let mut spec = ServiceSpec { name: known.scoped(name), ..ServiceSpec::default() };
     spec.labels.insert(NAMESPACE.to_owned(), known.stack.clone());
     // A deployment that fails goes back as a whole; Docker's own default leaves it half done.
@@ -86,12 +90,16 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         section.notes.remark(&section.at("ports"), Verdict::Ignored(why.to_owned()));
     }
     needs(&mut section, &mut spec, known, said);
+    said.volumes_from.extend(volumes_from::read(&mut section, &mut spec, known));
     match section.take("profiles") {
         None => {}
         Some(Value::Array(names)) => drop(section.all_texts("profiles", &names)),
         Some(_) => section.notes.problem(&section.at("profiles"), "a list is expected here; write [NAME]"),
     }
-    section.ignore(&IGNORED);
+    section.accept("cgroup", &["private"]);
+    section.accept("runtime", &["runc"]);
+    section.refuse(keys::UNSUPPORTED_SERVICE);
+    section.ignore(keys::IGNORED_SERVICE);
     let mut own = section.take(OWN);
     let (path, notes) = (section.at(OWN), section.notes);
     let service = Section::new(&section.path, Value::Null, notes);
@@ -119,41 +127,6 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         }
     }
 }
-
-/// Keys that have no effect here, with what to write instead.
-const IGNORED: [(&str, &str); 31] = [
-    ("build", "images are built beforehand, by a pipeline or docker build, and named by image"),
-    ("expose", "services of a network reach every TCP port of each other; UDP stays on one node"),
-    ("domainname", "write the whole name as hostname"),
-    ("mac_address", "containers get their own"),
-    ("cgroup", "containers have their own"),
-    ("cgroup_parent", "containers have a group of their own"),
-    ("userns_mode", "set it for the node's engine"),
-    ("uts", "containers have their own host name"),
-    ("isolation", "it is for Windows"),
-    ("credential_spec", "it is for Windows"),
-    ("runtime", "set the default runtime of the node's engine"),
-    ("cpu_count", "deploy.resources.limits.cpus is for this"),
-    ("cpu_percent", "deploy.resources.limits.cpus is for this"),
-    ("cpu_shares", "deploy.resources.reservations.cpus keeps cores free"),
-    ("cpu_period", "deploy.resources.limits.cpus is for this"),
-    ("cpu_quota", "deploy.resources.limits.cpus is for this"),
-    ("cpu_rt_runtime", "there are no real-time shares"),
-    ("cpu_rt_period", "there are no real-time shares"),
-    ("cpuset", "cores cannot be chosen"),
-    ("blkio_config", "there are no limits for disks"),
-    ("mem_swappiness", "containers do not swap"),
-    ("memswap_limit", "containers do not swap"),
-    ("oom_kill_disable", "a container that is over its limit is ended"),
-    ("attach", "orchctl logs follows any service"),
-    ("annotations", "containers have labels"),
-    ("develop", "it is for docker compose watch"),
-    ("device_cgroup_rules", "name the devices with devices:, which allows them too"),
-    ("storage_opt", "mount a volume, or a tmpfs with a size"),
-    ("pull_refresh_after", "each stack deploy looks up what the tag means now"),
-    ("models", "name the address of the model in environment"),
-    ("provider", "only docker compose starts such programs; name an image"),
-];
 
 fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     let notes = section.notes;
@@ -196,18 +169,6 @@ fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
             section.list(key).into_iter().filter_map(|entry| file(entry, key, section, names)).collect();
         if key == "secrets" { container.secrets = mounts } else { container.configs = mounts }
     }
-    if section.take("pre_start").is_some_and(|hooks| hooks != Value::Array(Vec::new())) {
-        // Left out, the service would start without its migration.
-        let instead = "it is not run here; write the command as pre-deploy in x-orch, or a service of \
-                       its own that this one depends on with service_completed_successfully";
-        notes.problem(&section.at("pre_start"), instead);
-    }
-    for hook in ["post_start", "pre_stop"] {
-        section.ignore(&[(
-            hook,
-            "x-orch: has pre-deploy, on-standby and probes; the image's own start script does the rest",
-        )]);
-    }
 }
 
 fn pull(section: &mut Section<'_>) -> PullPolicy {
@@ -242,8 +203,8 @@ fn start(section: &mut Section<'_>, container: &mut ContainerSpec) {
     if is_given && container.command.is_empty() {
         container.command = std::mem::take(&mut container.args);
         if container.command.is_empty() {
-            let text = "an empty one needs a command beside it; the image's own is started";
-            section.notes.remark(&section.at("entrypoint"), Verdict::Ignored(text.to_owned()));
+            let text = "an empty entrypoint needs a command; write the program to start in command";
+            section.notes.problem(&section.at("entrypoint"), text);
         }
     }
 }
@@ -272,10 +233,9 @@ fn command(section: &mut Section<'_>, key: &str) -> Vec<String> {
                 split(&text.replace(*sign, " ")).is_ok_and(|other| !spaced.eq(other))
             };
             if let Some(sign) = ["&&", "||", ">>", "|", ";", ">", "<", "&"].into_iter().find(is_bare) {
-                let how = format!(
-                    "no shell reads it: {sign} and the rest are arguments, which Compose leaves out; write sh -c '…'"
-                );
-                section.notes.remark(&path, Verdict::Mapped(how));
+                // Compose drops the rest of the line, and Swarm passes it on as arguments.
+                let text = format!("no shell interprets {sign} here; write sh -c '…', or quote the argument");
+                section.notes.problem(&path, text);
             }
             words
         }
@@ -395,16 +355,7 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
             for (network, settings) in all {
                 let mut settings = Section::new(&format!("{path}.{network}"), settings, notes);
                 let aliases = settings.texts("aliases");
-                settings.ignore(&[
-                    ("ipv4_address", "a service has one address for its whole life, which the cluster chooses; use its name"),
-                    ("ipv6_address", "networks have IPv4 addresses"),
-                    ("link_local_ips", "networks have IPv4 addresses of their own"),
-                    ("mac_address", "containers get their own"),
-                    ("interface_name", "interfaces are named by the engine"),
-                    ("driver_opts", "networks of the cluster have no drivers"),
-                    ("priority", "networks written as a list keep their order; a mapping is sorted by name"),
-                    ("gw_priority", "the first one leads outside"),
-                ]);
+                settings.refuse(keys::UNSUPPORTED_ATTACHMENT);
                 settings.finish();
                 wanted.push((network, aliases));
             }
@@ -412,7 +363,7 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
     }
     let mode = section.text("network_mode");
     if matches!(mode.as_deref(), Some("host" | "bridge" | "default")) && !wanted.is_empty() {
-        notes.remark(&path, Verdict::Ignored("with network_mode it is in none; write one of them".into()));
+        notes.problem(&path, "conflicts with network_mode; write one of them");
     }
     match mode.as_deref() {
         None | Some("") => {}
@@ -473,9 +424,9 @@ fn runtime(section: &mut Section<'_>, runtime: &mut Runtime) {
     runtime.dns_options = section.texts("dns_opt");
     for (name, addresses) in section.labels("extra_hosts") {
         let (first, others) = addresses.split_once(',').unwrap_or((&addresses, ""));
-        if !others.is_empty() {
-            let text = format!("a name has one address: {name} has {first}");
-            notes.remark(&section.at("extra_hosts"), Verdict::Mapped(text));
+        if !others.is_empty() && others.split(',').any(|other| other != first) {
+            notes
+                .problem(&section.at("extra_hosts"), format!("host {name} has several addresses; write one"));
         }
         runtime.hosts.insert(name, first.trim_matches(['[', ']']).to_owned());
     }
@@ -487,8 +438,8 @@ fn runtime(section: &mut Section<'_>, runtime: &mut Runtime) {
     {
         runtime.oom_score_adj = u64::try_from(adjust).unwrap_or_default();
         if adjust < 0 {
-            let text = "a program that others are killed for is not allowed: it is 0";
-            notes.remark(&section.at("oom_score_adj"), Verdict::Ignored(text.to_owned()));
+            let text = "a negative value is not allowed; write 0 to 1000, or reserve memory for the service";
+            notes.problem(&section.at("oom_score_adj"), text);
         }
     }
     runtime.tty = section.flag("tty").unwrap_or_default();
@@ -546,7 +497,8 @@ fn security(section: &mut Section<'_>, spec: &mut ServiceSpec) {
     }
     let path = section.at("security_opt");
     for text in section.texts("security_opt") {
-        if text.starts_with("label") {
+        // Without it a container is only confined more; other labels may be what confines it.
+        if ["label:disable", "label=disable"].contains(&&*text) {
             let instead = "SELinux labels are the engine's; label what it mounts on the nodes (chcon)";
             notes.remark(&path, Verdict::Ignored(instead.to_owned()));
             continue;
@@ -565,7 +517,6 @@ fn mounts(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     for text in section.texts("tmpfs") {
         container.mounts.extend(section.notes.check(&path, value::tmpfs(&text)));
     }
-    section.ignore(&[("volumes_from", "name the volumes in both services")]);
     if section.flag("use_api_socket").unwrap_or_default() {
         let target = MountSource::DOCKER_SOCKET.to_owned();
         let source = volume::bind(target.clone(), &section.at("use_api_socket"), section);
@@ -585,10 +536,7 @@ fn needs(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known, said:
                 let mut settings = Section::new(&path, settings, notes);
                 let conditions = ["service_started", "service_healthy", "service_completed_successfully"];
                 settings.choice("condition", &conditions.map(|word| (word, word)));
-                settings.ignore(&[
-                    ("restart", "services find each other again by their names"),
-                    ("required", "services that are left out are not waited for"),
-                ]);
+                settings.ignore(keys::IGNORED_DEPENDENCY);
                 settings.finish();
                 wanted.push(name);
             }
@@ -603,7 +551,6 @@ fn needs(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known, said:
             said.links.push([spec.name.clone(), known.scoped(name), alias.to_owned()]);
         }
     }
-    section.ignore(&[("external_links", "services of one network find each other by name")]);
     for name in wanted {
         if !known.services.contains(&name) {
             // One that a profile left out is not there to be waited for.

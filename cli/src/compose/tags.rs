@@ -1,7 +1,7 @@
 //! The YAML tags `!reset` and `!override`. A tree has them at the ends of its keys, as in
 //! `ports!override`, until it is put on top of another.
 
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use serde_saphyr::Tagged;
 
@@ -47,17 +47,35 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| list.next_element().transpose()).map(|read| read.map(|Tree(it)| it)).collect()
+        let mut values = Vec::new();
+        while let Some(Tagged(Tree(value), tag)) = list.next_element()? {
+            if let Some(tag) = tag.filter(|tag| is_custom(tag)) {
+                return Err(Error::custom(format!(
+                    "tag {tag} is not supported on a list item; tag the whole list"
+                )));
+            }
+            values.push(value);
+        }
+        Ok(values.into())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut mapping: A) -> Result<Value, A::Error> {
         let mut tree = Map::new();
         while let Some((key, Tagged(Tree(value), tag))) = mapping.next_entry::<String, _>()? {
-            let tag = tag.filter(|tag| [RESET, OVERRIDE].contains(&tag.as_str()));
+            let tag = tag.filter(|tag| is_custom(tag));
+            // Without its tag, a list would be added to the list that it was meant to replace.
+            if let Some(tag) = tag.as_deref().filter(|tag| ![RESET, OVERRIDE].contains(tag)) {
+                return Err(Error::custom(format!("{key}: unknown tag {tag}; write {RESET} or {OVERRIDE}")));
+            }
             tree.insert(key + &tag.unwrap_or_default(), value);
         }
         Ok(tree.into())
     }
+}
+
+/// Whether a tag is not one of YAML's own, such as `!!str`.
+fn is_custom(tag: &str) -> bool {
+    tag.strip_prefix('!').is_some_and(|name| !name.is_empty() && !name.starts_with('!'))
 }
 
 /// Without the tags that had nothing below them to take away or to replace.

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use declaration::swarm;
 use model::container::{Mount, MountSource, Tmpfs};
 use serde_json::Value;
 
 use super::{
     Known,
-    section::{Section, Verdict, scalar, short_volume},
+    section::{Notes, Section, Verdict, scalar, short_volume},
 };
+
+/// The engine ignores `z` and `Z` too on a node without SELinux.
+const NO_RELABELLING: &str = "on nodes with SELinux, label the path there (chcon -Rt container_file_t)";
+const DESKTOP_ONLY: &str = "consistency is a setting of Docker Desktop";
 
 /// What a declared volume is, and whether nobody may write to it.
 pub(super) type Source = (MountSource, bool);
@@ -25,6 +30,7 @@ pub(super) fn declared(name: &str, mut section: Section<'_>, known: &Known) -> S
     let driver = section.text("driver").unwrap_or_else(|| "local".into());
     let options: BTreeMap<String, String> = section.labels("driver_opts").into_iter().collect();
     section.ignore(&[("labels", "volumes get the cluster's labels")]);
+    section.notes.check(&section.at("driver_opts"), swarm::check_bind_options(&driver, &options));
     let (source, is_read_only) = MountSource::of_driver(name, driver, options);
     section.finish();
     (source, is_read_only)
@@ -47,6 +53,15 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
     }
     let target = section.text("target").unwrap_or_default();
     let read_only = section.flag("read_only").unwrap_or_default();
+    for other in ["bind", "volume", "tmpfs", "image"].into_iter().filter(|other| *other != kind) {
+        section.refuse(&[(other, &format!("these options need type: {other}"))]);
+    }
+    if kind == "tmpfs" && source.is_some() {
+        notes.problem(
+            &section.at("source"),
+            "a tmpfs has no source; write type: volume or bind to keep files",
+        );
+    }
     let (mut size, mut mode) = (0, 0);
     if let Some(mut tmpfs) = section.section("tmpfs") {
         size = tmpfs.bytes("size").unwrap_or_default();
@@ -58,15 +73,16 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
         tmpfs.finish();
     }
     if let Some(mut bind) = section.section("bind") {
-        bind.ignore(&[
-            (
-                "propagation",
-                "mounts of the node that come later are not seen; name them as mounts of their own",
-            ),
-            ("create_host_path", "directories of nodes are not made: a mistyped path would be an empty one"),
-            ("selinux", "label the directory on the node"),
-            ("recursive", "it is"),
-        ]);
+        bind.accept("propagation", &["private", "rprivate"]);
+        bind.accept("recursive", &["enabled"]);
+        bind.refuse(&[("propagation", swarm::NO_PROPAGATION), ("recursive", swarm::ALWAYS_RECURSIVE)]);
+        if bind.choice("selinux", &[("z", ()), ("Z", ())]).is_some() {
+            notes.remark(&bind.at("selinux"), Verdict::Ignored(NO_RELABELLING.to_owned()));
+        }
+        bind.ignore(&[(
+            "create_host_path",
+            "directories of nodes are not made: a mistyped path would be an empty one",
+        )]);
         bind.finish();
     }
     if let Some(mut volume) = section.section("volume") {
@@ -74,13 +90,13 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
             // The whole volume in place of a part of it would be other data.
             notes.problem(&volume.at("subpath"), "mount the whole volume, and use the directory in it");
         }
-        volume.ignore(&[
-            ("nocopy", "a new volume gets what the image has at its place"),
-            ("labels", "volumes get the cluster's labels"),
-        ]);
+        volume.refuse(&[("nocopy", swarm::ALWAYS_COPIES)]);
+        volume.ignore(&[("labels", "volumes get the cluster's labels")]);
         volume.finish();
     }
-    section.ignore(&[("consistency", "it is for Docker Desktop"), ("image", "images cannot be mounted")]);
+    section.ignore(&[("consistency", DESKTOP_ONLY)]);
+    // Its type is refused below.
+    section.take("image");
     section.finish();
     let (source, is_read_only) = match (kind.as_str(), source) {
         ("tmpfs", _) => (MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }), false),
@@ -110,15 +126,7 @@ fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option
             return None;
         }
     };
-    for option in options.split(',').filter(|option| !["", "ro", "rw"].contains(option)) {
-        let text = match option {
-            "z" | "Z" => {
-                "on nodes with SELinux, label the path there (chcon -Rt container_file_t)".to_owned()
-            }
-            _ => format!("option {option} has no effect"),
-        };
-        service.notes.remark(path, Verdict::Ignored(text));
-    }
+    check_options(options, path, service.notes);
     let (source, is_read_only) = match source {
         None => (MountSource::Anonymous, false),
         Some(source) if source.starts_with('/') => (bind(source.to_owned(), path, service), false),
@@ -126,6 +134,29 @@ fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option
     };
     let read_only = is_read_only || options.split(',').any(|option| option == "ro");
     Some(Mount { source, target: target.to_owned(), read_only, cache: false, shared: false })
+}
+
+/// Checks what follows the target in `SOURCE:TARGET:OPTIONS`. A mistyped `ro` must not leave the
+/// mount writable.
+fn check_options(options: &str, path: &str, notes: &Notes) {
+    let options: Vec<&str> = options.split(',').collect();
+    if options.contains(&"ro") && options.contains(&"rw") {
+        notes.problem(path, "options ro and rw conflict; write one of them");
+    }
+    for option in options {
+        let refuse =
+            |instead: &str| notes.problem(path, format!("option \"{option}\" is not supported; {instead}"));
+        match option {
+            "" | "ro" | "rw" | "private" | "rprivate" => {}
+            "z" | "Z" => notes.remark(path, Verdict::Ignored(NO_RELABELLING.to_owned())),
+            "cached" | "delegated" | "consistent" => {
+                notes.remark(path, Verdict::Ignored(DESKTOP_ONLY.to_owned()))
+            }
+            "shared" | "rshared" | "slave" | "rslave" => refuse(swarm::NO_PROPAGATION),
+            "nocopy" => refuse(swarm::ALWAYS_COPIES),
+            _ => refuse("write ro or rw"),
+        }
+    }
 }
 
 pub(super) fn bind(source: String, path: &str, service: &Section<'_>) -> MountSource {

@@ -34,6 +34,17 @@ fn env_pair(text: &str) -> Result<(String, String), String> {
         .map_err(|_| format!("\"{text}\" has no value here; write {text}=VALUE"))
 }
 
+/// Refuses `NAME VALUE`, which would count as a variable that is not set, and be left out.
+///
+/// # Errors
+/// The name contains a space. The message quotes only its first word: the rest may be a password.
+pub fn check_env_name(name: &str) -> Result<(), String> {
+    match name.trim().split_once(char::is_whitespace) {
+        Some((first, _)) => Err(format!("the name of variable {first} contains a space; write NAME=VALUE")),
+        None => Ok(()),
+    }
+}
+
 /// What a line of a file of variables has.
 #[derive(Clone, Copy)]
 pub enum Written<'a> {
@@ -84,7 +95,7 @@ pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) ->
                     plain_value(value, "$$").and_then(|value| fill(&pairs, Written::Value(&value)))
                 }
                 (Some(value), _) => plain_value(value, "$").map(Some),
-                (None, Some(fill)) => fill(&pairs, Written::Name(key)),
+                (None, Some(fill)) => check_env_name(key).and_then(|()| fill(&pairs, Written::Name(key))),
                 // What looks like a name may be the next line of a key.
                 (None, None) => std::env::var(key).map(Some).map_err(|_| {
                     "no variable of this name is set here; write NAME=VALUE, and several lines in quotes"
@@ -142,7 +153,7 @@ fn plain_value(text: &str, dollar: &str) -> Result<String, String> {
     let rest = rest.as_str().trim_start();
     match rest.is_empty() || rest.starts_with('#') {
         true => Ok(value),
-        false => Err(format!("there is more behind the quoted value: {rest}")),
+        false => Err("text follows the closing quote; put the whole value in quotes".to_owned()),
     }
 }
 

@@ -1,6 +1,8 @@
 //! What Swarm's words mean here. They come in Compose files and through Docker's API, and have to
 //! mean the same both ways.
 
+use std::collections::BTreeMap;
+
 use model::{
     placement::{Attribute, Constraint, ParsePlacementError},
     service::{RestartCondition, RestartPolicy, ServiceSpec},
@@ -9,6 +11,18 @@ use model::{
 /// Bytes of a label that is filled in. Managers do that before they judge sizes, and a long one
 /// that is named many times would take their memory.
 const MAX_FILLED: usize = 256;
+
+/// The most processes that Linux allows (`PID_MAX_LIMIT`), so the same as Docker's -1 for no limit.
+pub const UNLIMITED_PIDS: u32 = 1 << 22;
+
+/// What to write instead of a mount propagation other than `private`.
+pub const NO_PROPAGATION: &str =
+    "later mounts of the node do not reach a container, so mount each file system by its own path";
+/// What to write instead of a bind mount that treats its submounts differently.
+pub const ALWAYS_RECURSIVE: &str =
+    "a bind mount includes its submounts, so remove the option or mount each directory by its own path";
+/// What to write instead of `nocopy`.
+pub const ALWAYS_COPIES: &str = "an empty volume gets the image's files at its target, so remove nocopy or choose a target that is empty in the image";
 
 /// What a node is in a Swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +96,39 @@ pub fn is_host_mode(text: &str) -> Result<bool, String> {
         "host" => Ok(true),
         "ingress" | "" => Ok(false),
         _ => Err(format!("\"{text}\" is no mode; write host or ingress")),
+    }
+}
+
+/// Why an option of a network's driver can be ignored.
+///
+/// # Errors
+/// Any other option, which may restrict or allow traffic.
+pub fn network_option(name: &str) -> Result<&'static str, String> {
+    match name {
+        "encrypted" => Ok("traffic between nodes is always encrypted"),
+        "com.docker.network.driver.mtu" => Ok("networks have the MTU of each node's engine"),
+        _ => Err(format!(
+            "option \"{name}\" is not supported; remove it, or make the network internal to isolate it"
+        )),
+    }
+}
+
+/// Checks the options of a volume that is a directory of the node (`o: bind`).
+///
+/// # Errors
+/// An option such as `noexec` would be lost, since the volume becomes a plain bind mount.
+pub fn check_bind_options(driver: &str, options: &BTreeMap<String, String>) -> Result<(), String> {
+    let flags: Vec<&str> = options.get("o").into_iter().flat_map(|flags| flags.split(',')).collect();
+    if driver != "local" || !flags.iter().any(|flag| ["bind", "rbind"].contains(flag)) {
+        return Ok(());
+    }
+    let known_flags = ["", "bind", "rbind", "ro", "rw", "defaults", "private", "rprivate"];
+    let unknown_key = options.keys().map(String::as_str).find(|key| !["type", "o", "device"].contains(key));
+    match unknown_key.or(flags.into_iter().find(|flag| !known_flags.contains(flag))) {
+        Some(option) => {
+            Err(format!("option \"{option}\" is not supported with bind; write o: bind or o: bind,ro"))
+        }
+        None => Ok(()),
     }
 }
 

@@ -558,7 +558,8 @@ async fn prepare(
     }
     for (file, is_new) in &plan.files {
         let request = if *is_new {
-            let (kind, name, labels) = (file.kind, file.name.clone(), stack.labels.clone());
+            let (kind, name) = (file.kind, file.name.clone());
+            let labels = stack.labels.clone().into_iter().chain(file.labels.clone()).collect();
             let value = Clear::new(file.value.clone());
             Request::CreateItem { spec: ItemSpec { kind, name, labels, template: false }, value }
         } else {

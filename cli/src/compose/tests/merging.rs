@@ -186,9 +186,8 @@ fn mistakes_in_include_and_extends_are_told() {
         ("one.yaml", "services: { db: { image: 'db:1' } }"),
         ("two.yaml", "services: { db: { image: 'db:2' } }"),
     ];
-    let stack = stack(&["c.yaml"], &files).unwrap();
-    assert_eq!(service(&stack, "lab_db").template.container.image, "db:1");
-    assert!(matches!(verdict(&stack, "include: services.db"), Verdict::Ignored(_)));
+    let error = stack(&["c.yaml"], &files).unwrap_err().to_string();
+    assert!(["services.db: ", "one.yaml", "two.yaml"].iter().all(|part| error.contains(part)), "{error}");
 }
 
 #[test]
@@ -245,12 +244,11 @@ fn needs_of_flags_come_beside_depends_on() {
 }
 
 #[test]
-fn a_key_that_another_one_overrules_is_told() {
+fn a_key_that_another_one_overrules_is_refused() {
     let web = "{ image: 'web:1', depends_on: { a: { condition: service_completed_successfully } } }";
     for (name, key, fields) in [
         ("a", "ports", "ports: ['80:80']"),
         ("b", "ports", "ports: ['80:80'], x-orch: { schedule: '0 3 * * *' }"),
-        ("b", "restart", "restart: 'on-failure:1', deploy: { restart_policy: { delay: 5s } }"),
         ("b", "scale", "scale: 3, deploy: { mode: global }"),
         ("b", "scale", "scale: 1, deploy: { replicas: 2 }"),
         ("b", "cpus", "cpus: 1, deploy: { resources: { limits: { cpus: 2 } } }"),
@@ -263,9 +261,17 @@ fn a_key_that_another_one_overrules_is_told() {
         ("b", "x-orch", "extra_hosts: ['db:192.0.2.1'], x-orch: { host: 'ldap:192.0.2.2' }"),
     ] {
         let other = if name == "a" { web } else { "{ image: 'web:1' }" };
-        let stack = one(&format!("services: {{ web: {other}, {name}: {{ image: 'a:1', {fields} }} }}"));
-        assert_ne!(verdict(&stack, &format!("services.{name}.{key}")), &Verdict::Honoured, "{fields}");
+        let text = format!("services: {{ web: {other}, {name}: {{ image: 'a:1', {fields} }} }}");
+        assert_eq!(
+            stack_of(&text).unwrap_err().problems[0].path,
+            format!("services.{name}.{key}"),
+            "{fields}"
+        );
     }
+    let stack = one(
+        "services: { b: { image: a:1, restart: 'on-failure:1', deploy: { restart_policy: { delay: 5s } } } }",
+    );
+    assert!(matches!(verdict(&stack, "services.b.restart"), Verdict::Mapped(_)), "as in Compose");
 }
 
 #[test]
@@ -339,17 +345,16 @@ fn a_service_extends_all_of_an_included_one() {
 }
 
 #[test]
-fn a_name_that_two_services_have_in_one_network_is_told() {
+fn a_name_that_two_services_have_in_one_network_is_refused() {
     let linked = |other: &str| {
-        one(&format!(
+        stack_of(&format!(
             "services: {{ a: {{ image: 'a:1', links: ['one:db'] }}, b: {{ image: 'b:1', links: ['{other}'] }}, \
              one: {{ image: 'db:1' }}, two: {{ image: 'db:1' }} }}"
         ))
     };
-    let shared = linked("two:DB");
-    let told = verdict(&shared, "networks.default");
-    assert!(matches!(told, Verdict::Mapped(how) if how.starts_with("one and two are called db")), "{told:?}");
-    assert!(linked("one:db").remarks.iter().all(|remark| remark.path != "networks.default"));
+    let error = linked("two:DB").unwrap_err().to_string();
+    assert!(error.starts_with("services.two.networks.default: one and two are called db"), "{error}");
+    assert!(linked("one:db").unwrap().remarks.iter().all(|remark| remark.path != "networks.default"));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 mod merging;
+mod refusals;
 mod unusual;
+mod volumes_from;
 
 use std::time::Duration;
 
@@ -54,7 +56,7 @@ services:
     environment:
       - DEBUG=yes
       - URL=http://${HOST:-localhost}/$$x
-    ports: ["8080:80", "127.0.0.1:9000:9000", "53:53/udp", "7000-7001:7000-7001"]
+    ports: ["8080:80", "53:53/udp", "7000-7001:7000-7001"]
     networks: { front: { aliases: [shop] }, back: }
     configs: [{ source: app.conf, target: /etc/app.conf, mode: 0440 }]
     secrets: [password]
@@ -115,7 +117,6 @@ fn a_file_becomes_services_in_the_order_in_which_they_start() {
     assert_eq!(container.secrets[0].name, "db-password");
     assert_eq!(container.secrets[0].target.as_deref(), Some("password"));
     assert_eq!(container.resources.cpu_limit_millis, 500);
-    assert!(matches!(verdict(&stack, "services.web.ports[1]"), Verdict::Ignored(_)), "not open to everybody");
     assert!(matches!(verdict(&stack, "services.web.deploy.placement.constraints"), Verdict::Mapped(_)));
 
     let db = service(&stack, "lab_db");
@@ -149,7 +150,7 @@ fn gpus_and_counted_resources_are_asked_for_and_the_managers_choose() {
   b: { image: 'b:1', gpus: all }
   c:
     image: 'c:1'
-    deploy: { resources: { reservations: { devices: [{ driver: cdi, device_ids: ['esrf.fr/camera=a'] }] } } }
+    deploy: { resources: { reservations: { devices: [{ driver: cdi, device_ids: ['amd.com/gpu=0'] }] } } }
   d: { image: 'd:1', gpus: [{ device_ids: ['0', '3'], capabilities: [gpu] }] }
   e: { image: 'e:1', devices: ['nvidia.com/gpu=all'] }
 ";
@@ -159,7 +160,7 @@ fn gpus_and_counted_resources_are_asked_for_and_the_managers_choose() {
     };
     assert_eq!(counted("lab_a"), [("licence".to_owned(), 3), ("nvidia.com/gpu".to_owned(), 2)]);
     assert_eq!(counted("lab_b"), [("gpu".to_owned(), 1)]);
-    assert_eq!(counted("lab_c"), [("esrf.fr/camera".to_owned(), 1)]);
+    assert_eq!(counted("lab_c"), [("amd.com/gpu".to_owned(), 1)]);
     assert_eq!(counted("lab_d"), [("gpu".to_owned(), 2)]);
     assert_eq!(counted("lab_e"), [("nvidia.com/gpu".to_owned(), 1)]);
     let devices = "deploy.resources.reservations.devices";
@@ -173,7 +174,7 @@ fn gpus_and_counted_resources_are_asked_for_and_the_managers_choose() {
 fn services_that_wait_for_each_other_or_for_nobody_are_refused() {
     let text = "services:\n  front: { image: 'f:1', depends_on: [a] }\n  a: { image: 'a:1', depends_on: [b] }\n  b: { image: 'b:1', depends_on: [a, typo] }\n";
     let failure = stack(&["c.yaml"], &[("c.yaml", text)]).unwrap_err();
-    let told: Vec<&str> = failure.problems.iter().map(|problem| problem.message.as_str()).collect();
+    let told: Vec<&str> = failure.problems.iter().filter_map(|it| it.message.split(" (in ").next()).collect();
     assert_eq!(told, ["there is no service typo", "none of them can start: a waits for b waits for a"]);
 }
 
@@ -210,8 +211,9 @@ fn files_are_found_by_their_usual_names() {
 
 #[test]
 fn no_key_is_ignored_in_silence() {
-    let all =
-        one("services:\n  web:\n    image: web:1\n    build: .\n    cpuset: '0'\n    container_name: shop\n");
+    let all = one(
+        "services:\n  web:\n    image: web:1\n    build: .\n    cpu_shares: 2\n    container_name: shop\n",
+    );
     assert!(matches!(verdict(&all, "services.web.build"), Verdict::Ignored(_)));
     assert!(matches!(verdict(&all, "services.web.container_name"), Verdict::Mapped(_)));
     assert_eq!(verdict(&all, "services.web.image"), &Verdict::Honoured);
@@ -380,13 +382,13 @@ fn the_name_in_the_file_is_that_of_the_project() {
 #[test]
 fn what_is_empty_or_unused_stops_nothing_and_what_is_lost_is_said() {
     let text = "services:\n  web:\n    image: web:1\n    user: ${U:-}\n    labels: { a: own }\n    label_file: labels\n    \
-                extra_hosts: ['six=[::1]', 'two:192.0.2.1', 'two:192.0.2.2']\n    networks: [lan]\n\
-                networks: { lan: { driver: macvlan } }\nsecrets: { unused: { file: missing } }\n";
+                extra_hosts: ['six=[::1]', 'two:192.0.2.1']\n    networks: [lan]\n\
+                networks: { lan: { driver_opts: { encrypted: '' } } }\nsecrets: { unused: { file: missing } }\n";
     let stack = stack(&["c.yaml"], &[("c.yaml", text), ("labels", "a=file\n")]).unwrap();
     let container = &service(&stack, "lab_web").template.container;
     assert_eq!((&container.user, &*container.labels["a"]), (&None, "own"));
     assert_eq!(container.runtime.hosts.values().collect::<Vec<_>>(), ["::1", "192.0.2.1"]);
-    for path in ["services.web.extra_hosts", "networks.lan.driver", "secrets.unused.file"] {
+    for path in ["networks.lan.driver_opts", "secrets.unused.file"] {
         assert_ne!(verdict(&stack, path), &Verdict::Honoured, "{path}");
     }
     let needed =
@@ -523,20 +525,19 @@ fn values_that_look_like_numbers_are_what_they_are_to_compose() {
 }
 
 #[test]
-fn a_command_has_the_line_ends_of_compose_and_is_told_that_no_shell_reads_it() {
+fn a_command_has_the_line_ends_of_compose() {
     let text = r#"
 services:
   a: { image: 'a:1', command: 'sh -c "printf ''a\nb\tc'' > conf && run"' }
   b:
     image: b:1
-    command: migrate 'a\nb' && run
+    command: migrate 'a\nb'
 "#;
     let stack = one(text);
     let args = |name| &service(&stack, name).template.container.args;
     assert_eq!(args("lab_a")[2], "printf 'a\nb\tc' > conf && run");
     assert_eq!(args("lab_b")[1], "a\\nb");
     assert_eq!(verdict(&stack, "services.a.command"), &Verdict::Honoured);
-    assert!(matches!(verdict(&stack, "services.b.command"), Verdict::Mapped(how) if how.contains("sh -c")));
 }
 
 #[test]
@@ -676,11 +677,10 @@ services:
 
 #[test]
 fn no_remark_hides_another_and_no_mode_is_dropped() {
-    let text = "services: { web: { image: 'web:1', volumes: ['/a:/b:z,rslave'], \
-                ports: [{ target: 80, published: 80, mode: Host }], deploy: { mode: global, replicas: 2 } } }";
+    let text = "services: { web: { image: 'web:1', volumes: ['/a:/b:z,cached'], \
+                ports: [{ target: 80, published: 80, mode: Host }], deploy: { mode: global } } }";
     let stack = one(text);
     assert_eq!(stack.remarks.iter().filter(|remark| remark.path == "services.web.volumes[0]").count(), 2);
-    assert!(matches!(verdict(&stack, "services.web.deploy.replicas"), Verdict::Ignored(_)));
     assert!(service(&stack, "lab_web").ports.is_empty(), "it is not on every node");
     assert!(stack_of(&text.replace("Host", "hots")).unwrap_err().to_string().contains("host or ingress"));
 }
@@ -699,13 +699,13 @@ fn attributes_of_nodes_may_have_capitals_and_no_network_is_not_the_hosts() {
 
 #[test]
 fn rarer_spellings_of_hosts_networks_ipc_and_gpus_are_taken() {
-    let stack = one("services: { a: { image: 'a:1', extra_hosts: { db: ['192.0.2.1', '192.0.2.2'] }, \
+    let stack = one("services: { a: { image: 'a:1', extra_hosts: { db: ['192.0.2.1'] }, \
                      network_mode: default, ipc: none, gpus: [{ count: 2, capabilities: [compute] }] } }");
     let container = &service(&stack, "lab_a").template.container;
     assert_eq!(container.runtime.hosts["db"], "192.0.2.1");
     assert!(container.networks.is_empty() && !container.security.ipc_host);
     assert_eq!(container.counted.get("gpu"), Some(&2));
-    for key in ["extra_hosts", "network_mode", "ipc"] {
+    for key in ["network_mode", "ipc"] {
         assert!(matches!(verdict(&stack, &format!("services.a.{key}")), Verdict::Mapped(_)), "{key}");
     }
 }
@@ -726,11 +726,10 @@ fn key_in_a_wrong_shape_or_place_is_not_dropped_in_silence() {
         ("profiles: debug", "write [NAME]"),
         ("command: { echo ready: now }", "in quotes"),
         ("healthcheck: { test: { curl -H Host: web } }", "in quotes"),
+        ("deploy: { x-orch: { update-monitor: 20s } }", "move x-orch into a service"),
     ] {
         assert!(web(fields).unwrap_err().to_string().contains(advice), "{fields}");
     }
-    let stack = web("deploy: { x-orch: { update-monitor: 20s } }").unwrap();
-    assert!(matches!(verdict(&stack, "services.web.deploy.x-orch"), Verdict::Ignored(_)));
 }
 
 #[test]
@@ -780,6 +779,6 @@ fn wrong_shape_deeper_in_a_key_is_not_dropped_in_silence() {
         let error = file(fields, top).unwrap_err().to_string();
         assert!(error.contains(said), "{fields} {top}: {error}");
     }
-    let stack = file("network_mode: host, networks: [back]", "networks: { back: {} }").unwrap();
-    assert!(matches!(verdict(&stack, "services.web.networks"), Verdict::Ignored(_)));
+    let error = file("network_mode: host, networks: [back]", "networks: { back: {} }").unwrap_err();
+    assert_eq!(error.problems[0].path, "services.web.networks");
 }

@@ -47,8 +47,7 @@ fn the_networks_of_the_engine_need_no_ports_and_no_network_of_the_cluster() {
 #[test]
 fn a_sign_of_the_shell_is_named_also_without_spaces_around_it() {
     let is_named = |command: &str| {
-        let stack = with(&format!("image: a:1, command: {command:?}"), "").unwrap();
-        *verdict(&stack, "services.a.command") != Verdict::Honoured
+        with(&format!("image: a:1, command: {command:?}"), "").is_err_and(|it| it.message.contains("sh -c"))
     };
     assert_eq!(["a 2>&1", "a;b", "a --url=/?b=1&c=2"].map(is_named), [true; 3]);
     assert_eq!(["sh -c 'a&&b'", "a \\;", "a \"|\""].map(is_named), [false; 3]);
