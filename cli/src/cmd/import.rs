@@ -247,8 +247,10 @@ impl Import {
                 && (self.is_wanted(&network["Labels"]) || self.is_used("/Networks", "Target", &network["Id"]))
             {
                 let [name, labels, internal] = ["Name", "Labels", "Internal"].map(|key| &network[key]);
-                let declared =
-                    json!({ "Name": name, "Driver": "overlay", "Labels": labels, "Internal": internal });
+                let declared = json!({
+                    "Name": name, "Driver": "overlay", "Labels": labels, "Internal": internal,
+                    "EnableIPv6": network["EnableIPv6"],
+                });
                 steps.push(self.create("network", &there, text(network, "/Name"), &declared).await?);
             }
         }

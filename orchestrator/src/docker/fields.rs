@@ -1,4 +1,4 @@
-//! Declarations as Go's decoder takes them: names of fields without regard to case, `null` as absent, unknown fields ignored.
+//! Declarations as Go's decoder takes them: names of fields without regard to case, `null` as absent.
 
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
@@ -97,6 +97,24 @@ impl<'a> Fields<'a> {
     /// Whether it says anything at all.
     pub fn is_empty(&self) -> bool {
         self.object.is_none_or(|object| object.values().all(says_nothing))
+    }
+
+    /// Refuses fields other than the `known` ones, unless they are empty. Go's decoder would drop
+    /// them, and a mistyped `ReadOnly` would leave a mount writable.
+    pub fn refuse_unknown(&self, known: &[&str]) {
+        for (name, value) in self.object.into_iter().flatten() {
+            if !says_nothing(value) && !known.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+                self.notes
+                    .problem(&self.path(name), format!("unknown field; write one of {}", known.join(", ")));
+            }
+        }
+    }
+
+    /// Refuses a flag that is set, with what to write `instead`.
+    pub fn refuse_flag(&self, name: &str, instead: &str) {
+        if self.flag(name) {
+            self.notes.problem(&self.path(name), format!("not supported; {instead}"));
+        }
     }
 
     /// An object in it.

@@ -3,7 +3,7 @@
 //!
 //! In come calls of Docker's API, out go [`model::request::Request`]s of the same caller, through [`Caller`]: what `orchctl` may not do is
 //! refused here as well. Nothing is stored that is Docker's own, but for a label (see `spec::wording`). What has no counterpart is
-//! refused, or done without and named in `Warnings`.
+//! refused, or, if it changes neither data nor access, done without and named in `Warnings`.
 //!
 //! Ids are those that `orchctl` shows; a secret or config has one for each of its versions.
 //!

@@ -21,7 +21,9 @@ use super::{
 use crate::http::Caller;
 
 /// What networks have to say that has no effect here, and is given back.
-const SAID: [&str; 4] = ["Attachable", "EnableIPv6", "IPAM", "Options"];
+const SAID: [&str; 2] = ["Attachable", "Options"];
+
+const FROM_POOL: &str = "not supported; leave it out: addresses come from orchctl network pool";
 
 const FILTERS: [&str; 7] = ["dangling", "driver", "id", "label", "name", "scope", "type"];
 
@@ -121,28 +123,28 @@ fn read(given: &Value) -> Result<(NetworkSpec, Vec<String>), ApiError> {
         }
     }
     if given.text("Scope").is_some_and(|scope| scope != "swarm") {
-        notes.warn("Scope has no effect: a network spans the cluster");
+        notes.problem("Scope", "a network spans the cluster; write swarm");
     }
     let ipam = given.section("IPAM");
     if ipam.sections("Config").iter().any(|config| !config.is_empty())
         || ipam.text("Driver").is_some_and(|driver| driver != "default")
         || !ipam.section("Options").is_empty()
     {
-        notes.warn("IPAM has no effect: addresses come from the cluster's pool");
+        notes.problem("IPAM", FROM_POOL);
     }
     if !given.section("ConfigFrom").is_empty() {
-        notes.warn("ConfigFrom has no effect: addresses come from the cluster's pool");
+        notes.problem("ConfigFrom", FROM_POOL);
     }
-    // Nodes always talk over TLS.
-    if given.map("Options").keys().any(|name| name != "encrypted") {
-        notes.warn("Options have no effect: networks of the cluster have no drivers");
+    for name in given.map("Options").keys() {
+        let ignored = notes.check("Options", declaration::swarm::network_option(name));
+        if let Some(why) = ignored.filter(|_| name != "encrypted") {
+            notes.warn(format!("option {name} has no effect: {why}"));
+        }
     }
     if given.has("EnableIPv4") && !given.flag("EnableIPv4") {
         notes.problem("EnableIPv4", "networks have IPv4 addresses; leave it out");
     }
-    if given.flag("EnableIPv6") {
-        notes.warn("EnableIPv6 has no effect: networks have IPv4 addresses");
-    }
+    given.refuse_flag("EnableIPv6", "networks have IPv4 addresses only, so leave it out");
     if given.flag("Attachable") {
         notes.warn("Attachable has no effect: only services of the cluster are in its networks");
     }
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_named() {
+    fn what_would_be_dropped_is_refused() {
         let with =
             |name: &str, value: Value| read(&json!({ "Name": "front", "Driver": "overlay", name: value }));
         for (name, value, usual) in [
@@ -242,9 +244,10 @@ mod tests {
             ("IPAM", json!({ "Driver": "dhcp" }), json!({ "Driver": "default", "Config": [{}] })),
             ("IPAM", json!({ "Options": { "a": "b" } }), json!({ "Options": {} })),
             ("ConfigFrom", json!({ "Network": "base" }), json!({ "Network": "" })),
+            ("EnableIPv6", json!(true), json!(false)),
             ("Options", json!({ "mtu": "1300" }), json!({ "encrypted": "" })),
         ] {
-            assert!(with(name, value).expect("valid").1.concat().starts_with(name), "{name}");
+            assert_eq!(with(name, value).expect_err(name).problems[0].path, name);
             assert!(with(name, usual).expect("valid").1.is_empty(), "{name}");
         }
         assert!(with("Ingress", json!(true)).expect_err("refused").message.starts_with("Ingress"));

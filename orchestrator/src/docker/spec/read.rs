@@ -29,6 +29,38 @@ use crate::docker::fields::{Fields, Notes};
 /// Where published ports are chosen that nobody chose, as in Swarm.
 const FREE_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
+/// The fields of a `ContainerSpec` in the newest version of the API that is answered.
+const CONTAINER_FIELDS: &[&str] = &[
+    "Image",
+    "Labels",
+    "Command",
+    "Args",
+    "Hostname",
+    "Env",
+    "Dir",
+    "User",
+    "Groups",
+    "Privileges",
+    "Init",
+    "StopSignal",
+    "TTY",
+    "OpenStdin",
+    "ReadOnly",
+    "Mounts",
+    "StopGracePeriod",
+    "Healthcheck",
+    "Hosts",
+    "DNSConfig",
+    "Secrets",
+    "Configs",
+    "Isolation",
+    "Sysctls",
+    "CapabilityAdd",
+    "CapabilityDrop",
+    "Ulimits",
+    "OomScoreAdj",
+];
+
 /// Reads all of it; `present`: what the service is now, if it is there.
 pub fn spec(given: &Value, known: &Known, present: Option<&ServiceSpec>, notes: &Notes) -> ServiceSpec {
     let given = Fields::new(given, notes);
@@ -134,7 +166,8 @@ fn template(given: &Fields<'_>, service: &str) -> TaskTemplate {
     let millis = |section: &Fields<'_>| section.number("NanoCPUs").div_ceil(1_000_000);
     let resources = &mut container.resources;
     (resources.cpu_limit_millis, resources.memory_limit) = (millis(&limits), limits.number("MemoryBytes"));
-    resources.pids_limit = limits.count("Pids");
+    let is_unlimited = limits.get("Pids").and_then(Value::as_i64).is_some_and(i64::is_negative);
+    resources.pids_limit = if is_unlimited { swarm::UNLIMITED_PIDS } else { limits.count("Pids") };
     (resources.cpu_reserve_millis, resources.memory_reserve) = (millis(&kept), kept.number("MemoryBytes"));
     for resource in kept.sections("GenericResources") {
         let discrete = resource.section("DiscreteResourceSpec");
@@ -213,6 +246,7 @@ fn placement(given: &Fields<'_>) -> Placement {
 }
 
 fn container(given: &Fields<'_>, service: &str) -> ContainerSpec {
+    given.refuse_unknown(CONTAINER_FIELDS);
     // A name alone takes a variable of the image away, which cannot be said here; Compose files have them for variables that are not set.
     let pair = |text: String| text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
     let mut container = ContainerSpec {
@@ -276,22 +310,23 @@ fn runtime(given: &Fields<'_>) -> Runtime {
     let mut hosts = BTreeMap::new();
     for line in given.texts("Hosts") {
         if line.split_whitespace().count() < 2 {
-            notes.warn(format!("Hosts: \"{line}\" has no effect; write ADDRESS NAME"));
+            notes
+                .problem(&given.path("Hosts"), format!("\"{line}\" is not a host entry; write ADDRESS NAME"));
         }
         let mut words = line.split_whitespace();
         let address = words.next().unwrap_or_default().to_owned();
         for name in words {
             if hosts.insert(name.to_owned(), address.clone()).is_some_and(|before| before != address) {
-                notes.warn(format!("host {name} has one address here, the last one: {address}"));
+                notes.problem(&given.path("Hosts"), format!("host {name} has several addresses; write one"));
             }
         }
     }
     if given.text("Isolation").is_some_and(|kind| kind != "default") {
-        notes.warn("Isolation has no effect: it is for Windows");
+        notes.problem(&given.path("Isolation"), "not supported; remove the field, which is for Windows");
     }
     let adjust = given.get("OomScoreAdj").and_then(Value::as_i64).unwrap_or_default();
     if adjust < 0 {
-        notes.warn("OomScoreAdj is 0: a program that others are killed for is not allowed");
+        notes.problem(&given.path("OomScoreAdj"), "a negative value is not allowed; write 0 to 1000");
     }
     Runtime {
         dns: dns.texts("Nameservers").into_iter().filter_map(address).collect(),
@@ -309,6 +344,13 @@ fn runtime(given: &Fields<'_>) -> Runtime {
 
 fn security(given: &Fields<'_>) -> Security {
     let (notes, privileges) = (given.notes, given.section("Privileges"));
+    privileges.refuse_unknown(&[
+        "CredentialSpec",
+        "SELinuxContext",
+        "Seccomp",
+        "AppArmor",
+        "NoNewPrivileges",
+    ]);
     if !privileges.section("CredentialSpec").is_empty() {
         notes.problem(&privileges.path("CredentialSpec"), "it is for Windows; leave it out");
     }
@@ -347,8 +389,8 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
             (MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }), false)
         }
         ("bind", Some(source)) => (bind(given, source), false),
-        ("volume", Some(name)) => volume(given, name, &target),
-        ("volume", None) => match volume(given, unnamed(service, &target), &target) {
+        ("volume", Some(name)) => volume(given, name),
+        ("volume", None) => match volume(given, unnamed(service, &target)) {
             (MountSource::Volume(_), _) => (MountSource::Anonymous, false),
             with_driver => with_driver,
         },
@@ -363,28 +405,53 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
         }
     };
     let shared = matches!(source, MountSource::Volume(_));
-    warn_of_options(given, &target);
+    check_options(given, &kind, &target);
     Some(Mount { source, target, read_only: given.flag("ReadOnly") || is_read_only, cache: false, shared })
 }
 
-/// Options of a mount that are only given back.
-fn warn_of_options(given: &Fields<'_>, target: &str) {
-    let warn = |name: &str, why: &str| given.notes.warn(format!("{target}: {name} has no effect: {why}"));
-    let bind = given.section("BindOptions");
-    if bind.flag("CreateMountpoint") {
-        warn("CreateMountpoint", "make the directory on the nodes");
-    }
-    for name in ["ReadOnlyNonRecursive", "ReadOnlyForceRecursive"] {
-        if bind.flag(name) {
-            warn(name, "what is mounted below it is read-only where the node's kernel can do that");
+/// Refuses the options of a mount that would be dropped, and warns of those that change nothing.
+fn check_options(given: &Fields<'_>, kind: &str, target: &str) {
+    let notes = given.notes;
+    let own_options = match kind {
+        "bind" => "BindOptions",
+        "volume" => "VolumeOptions",
+        _ => "TmpfsOptions",
+    };
+    given.refuse_unknown(&["Type", "Source", "Target", "ReadOnly", "Consistency", own_options]);
+    let warn = |name: &str, why: &str| notes.warn(format!("{target}: {name} has no effect: {why}"));
+    let options = given.section(own_options);
+    match kind {
+        "bind" => {
+            let recursion = ["NonRecursive", "ReadOnlyNonRecursive", "ReadOnlyForceRecursive"];
+            options.refuse_unknown(&[&["Propagation", "CreateMountpoint"][..], &recursion].concat());
+            recursion.into_iter().for_each(|name| options.refuse_flag(name, swarm::ALWAYS_RECURSIVE));
+            if options.flag("CreateMountpoint") {
+                warn("CreateMountpoint", "make the directory on the nodes");
+            }
         }
-    }
-    // docker puts this one on every volume of a stack.
-    if given.section("VolumeOptions").map("Labels").keys().any(|key| key != "com.docker.stack.namespace") {
-        warn("VolumeOptions.Labels", "volumes get the cluster's labels");
-    }
-    if given.section("TmpfsOptions").list("Options").iter().any(|option| option[0] != "noexec") {
-        warn("TmpfsOptions.Options", "orchctl's --tmpfs takes exec, uid and gid");
+        "volume" => {
+            options.refuse_unknown(&["NoCopy", "Labels", "Subpath", "DriverConfig"]);
+            options.refuse_flag("NoCopy", swarm::ALWAYS_COPIES);
+            // docker puts this one on every volume of a stack.
+            if options.map("Labels").keys().any(|key| key != "com.docker.stack.namespace") {
+                warn("VolumeOptions.Labels", "volumes get the cluster's labels");
+            }
+        }
+        _ => {
+            options.refuse_unknown(&["SizeBytes", "Mode", "Options"]);
+            if options.list("Options").iter().any(|option| option[0] != "noexec") {
+                notes.problem(
+                    &options.path("Options"),
+                    "not supported; orchctl's --tmpfs takes exec, uid and gid",
+                );
+            }
+            if given.text("Source").is_some() {
+                notes.problem(
+                    &given.path("Source"),
+                    "a tmpfs has no source; write volume or bind to keep files",
+                );
+            }
+        }
     }
 }
 
@@ -397,11 +464,6 @@ fn bind(given: &Fields<'_>, source: String) -> MountSource {
             given.notes.problem(&options.path("Propagation"), format!("\"{other}\": {instead}"));
         }
     }
-    if options.flag("NonRecursive") {
-        given
-            .notes
-            .warn(format!("{source}: what is mounted below it is seen too, in spite of bind-recursive"));
-    }
     MountSource::bind_of_swarm(source)
 }
 
@@ -412,19 +474,15 @@ fn unnamed(service: &str, target: &str) -> String {
 }
 
 /// With whether its options make it read-only.
-fn volume(given: &Fields<'_>, name: String, target: &str) -> (MountSource, bool) {
+fn volume(given: &Fields<'_>, name: String) -> (MountSource, bool) {
     let options = given.section("VolumeOptions");
-    if options.flag("NoCopy") {
-        given
-            .notes
-            .warn(format!("{target}: a new volume gets what the image has at its place, in spite of nocopy"));
-    }
     if let Some(path) = options.text("Subpath") {
         let instead = format!("\"{path}\": mount the whole volume, and use the directory in it");
         given.notes.problem(&options.path("Subpath"), instead);
     }
     let driver = options.section("DriverConfig");
     let (kind, settings) = (driver.text("Name").unwrap_or_else(|| "local".into()), driver.map("Options"));
+    given.notes.check(&driver.path("Options"), swarm::check_bind_options(&kind, &settings));
     MountSource::of_driver(name, kind, settings)
 }
 
@@ -438,6 +496,7 @@ fn file(given: &Fields<'_>, name: &str) -> Option<FileMount> {
         return None;
     }
     let file = given.section("File");
+    file.refuse_unknown(&["Name", "UID", "GID", "Mode"]);
     let owner = |name| {
         let text = file.text(name)?;
         let number = text.parse().map_err(|_| format!("\"{text}\" is no number of a user or group"));
@@ -467,7 +526,9 @@ fn networks(given: Vec<Fields<'_>>, spec: &mut ServiceSpec, known: &Known) {
         };
         let name = known.spec.name.clone();
         if !network.map("DriverOpts").is_empty() {
-            network.notes.warn(format!("network {name}: options of its driver have no effect"));
+            network
+                .notes
+                .problem(&network.path("DriverOpts"), "not supported; write Sysctls for kernel settings");
         }
         let aliases: BTreeSet<String> = network.texts("Aliases").into_iter().collect();
         if !aliases.is_empty() {
@@ -488,6 +549,7 @@ fn ports(given: &Fields<'_>, spec: &mut ServiceSpec, (known, present): (&Known, 
     let ports = given.sections("Ports");
     let named: Vec<u64> = ports.iter().map(|port| port.number("PublishedPort")).collect();
     for port in ports {
+        port.refuse_unknown(&["Name", "Protocol", "TargetPort", "PublishedPort", "PublishMode"]);
         let number = |name: &str| {
             let number = u16::try_from(port.number(name)).map_err(|_| "it is at most 65535");
             port.notes.check(&port.path(name), number).unwrap_or_default()

@@ -201,8 +201,11 @@ fn a_volume_without_a_name_and_options_of_a_network_come_back_as_they_were_given
         "ContainerSpec": { "Image": "app", "Mounts": mounts },
         "Networks": [{ "Target": "front", "DriverOpts": options }],
     } });
-    let (spec, warnings) = create(&given, &known()).expect("valid");
-    assert!(warnings.concat().contains("options of its driver"), "{warnings:?}");
+    let refusal = create(&given, &known()).expect_err("a new service cannot have the options");
+    assert_eq!(refusal.problems[0].path, "TaskTemplate.Networks[0].DriverOpts");
+    // As 0.3 has stored it.
+    let mut spec = read::spec(&given, &known(), None, &Notes::default());
+    wording::keep(&given, &show::spec(&spec, &known()), &mut spec.labels);
     let given_out = shown(&spec, &known());
     assert_eq!(given_out["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"], "");
     assert_eq!(given_out["TaskTemplate"]["Networks"][0]["DriverOpts"], options);
@@ -706,19 +709,43 @@ fn what_has_no_effect_is_named() {
         create(&json!({ "Name": "web", "TaskTemplate": template }), &known()).expect("valid").1.concat()
     };
     let volume = |label: &str| json!({ "Source": "data", "Target": "/d", "VolumeOptions": { "Labels": { label: "x" } } });
-    let options = json!({ "CreateMountpoint": true, "ReadOnlyForceRecursive": true });
+    let options = json!({ "CreateMountpoint": true });
     let bind = json!({ "Type": "bind", "Source": "/srv", "Target": "/s", "BindOptions": options });
-    let tmpfs = json!({ "Type": "tmpfs", "Target": "/t", "TmpfsOptions": { "Options": [["exec"]] } });
-    let all = said(
-        json!({ "Isolation": "hyperv", "Hosts": ["db:1.2.3.4"], "Mounts": [volume("a"), bind, tmpfs] }),
-        json!({ "Constraints": ["node.role==worker"] }),
-    );
-    let names = "Isolation Hosts Labels CreateMountpoint ForceRecursive TmpfsOptions node.role";
+    let all = said(json!({ "Mounts": [volume("a"), bind] }), json!({ "Constraints": ["node.role==worker"] }));
+    let names = "Labels CreateMountpoint node.role";
     assert!(names.split(' ').all(|name| all.contains(name)), "{all}");
 
     let zeros = json!({ "CredentialSpec": { "File": "" }, "SELinuxContext": { "Disable": false } });
     let usual = json!({ "Privileges": zeros, "Mounts": [volume("com.docker.stack.namespace")] });
     assert_eq!(said(usual, json!({ "Platforms": [{ "Architecture": "amd64" }] })), "");
+}
+
+#[test]
+fn value_that_would_be_dropped_is_refused() {
+    let mount = |kind: &str, field: &str, value: Value| {
+        let source = if kind == "tmpfs" { "" } else { "/d" };
+        json!({ "Mounts": [{ "Type": kind, "Source": source, "Target": "/d", field: value }] })
+    };
+    let driver = json!({ "DriverConfig": { "Options": { "o": "bind,noexec", "device": "/d" } } });
+    for (container, field) in [
+        (json!({ "Isolation": "hyperv" }), "Isolation"),
+        (json!({ "Hosts": ["db:192.0.2.1"] }), "Hosts"),
+        (json!({ "Hosts": ["192.0.2.1 db", "192.0.2.2 db"] }), "Hosts"),
+        (json!({ "OomScoreAdj": -500 }), "OomScoreAdj"),
+        (json!({ "ReadonlyRootfs": true }), "ReadonlyRootfs"),
+        (mount("bind", "Read_only", json!(true)), "Read_only"),
+        (mount("bind", "BindOptions", json!({ "NonRecursive": true })), "NonRecursive"),
+        (mount("bind", "BindOptions", json!({ "ReadOnlyForceRecursive": true })), "ReadOnlyForceRecursive"),
+        (mount("bind", "VolumeOptions", json!({ "Subpath": "a" })), "VolumeOptions"),
+        (mount("volume", "VolumeOptions", json!({ "NoCopy": true })), "NoCopy"),
+        (mount("volume", "VolumeOptions", driver), "DriverConfig.Options"),
+        (mount("tmpfs", "TmpfsOptions", json!({ "Options": [["exec"]] })), "TmpfsOptions.Options"),
+    ] {
+        let given = json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": container } });
+        let problems = create(&given, &known()).expect_err(field).problems;
+        assert!(matches!(&problems[..], [only] if only.path.ends_with(field)), "{field}: {problems:?}");
+    }
+    assert!(create(&with_ports(json!([{ "TargetPort": 80, "HostIp": "127.0.0.1" }])), &known()).is_err());
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn unnamed_volumes(given: &Value, shown: &Value, kept: &mut Map<String, Value>) 
     }
 }
 
-/// They have no effect, but Terraform makes a service anew that comes back without them.
+/// Only services of 0.3 have them, and Terraform makes a service anew that comes back without them.
 fn network_options(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
     let path = "/TaskTemplate/Networks";
     for (at, (given, _)) in pairs(given, shown, path).into_iter().enumerate() {
