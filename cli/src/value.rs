@@ -289,6 +289,18 @@ pub fn network_use(text: &str) -> (String, Vec<String>) {
     (network, aliases)
 }
 
+/// Checks that [`network_use`] reads all of a text.
+///
+/// # Errors
+/// It has a part other than `name=` and `alias=`.
+pub fn check_network_use(text: &str) -> Result<(), Wrong> {
+    let is_unknown = |field: &&str| !field.starts_with("name=") && !field.starts_with("alias=");
+    match text.split(',').find(is_unknown).filter(|_| text.contains(['=', ','])) {
+        Some(field) => Err(format!("unknown part \"{field}\"; write name=NETWORK,alias=NAME")),
+        None => Ok(()),
+    }
+}
+
 /// What stands between commas. As with docker, a field between double quotes may have commas
 /// itself.
 fn fields(mut text: &str) -> Result<Vec<&str>, Wrong> {
@@ -348,6 +360,15 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
                 ));
             }
         }
+    }
+    if kind != "volume" && (driver.is_some() || !options.is_empty()) {
+        return Err("volume-driver and volume-opt need type=volume".into());
+    }
+    if kind != "tmpfs" && (size, mode) != (0, 0) {
+        return Err("tmpfs-size and tmpfs-mode need type=tmpfs".into());
+    }
+    if kind == "tmpfs" && source.is_some() {
+        return Err("a tmpfs has no source; write type=volume or type=bind to keep files".into());
     }
     let usual = || (kind == "docker-api").then(|| MountSource::DOCKER_SOCKET.to_owned());
     let target = target.or_else(usual).ok_or_else(|| format!("\"{text}\" has no target (dst=/PATH)"))?;
@@ -499,7 +520,11 @@ pub fn words_with(text: &str, unescape: fn(char) -> char) -> Result<Vec<String>,
         }
     }
     words.extend(word);
-    if quote.is_some() { Err(format!("a quote is not closed in: {text}")) } else { Ok(words) }
+    if quote.is_some() {
+        Err("a quote is not closed; close it, or escape it with a backslash".into())
+    } else {
+        Ok(words)
+    }
 }
 
 /// Reads `NAME=N`; 0 is what takes it away.

@@ -109,8 +109,11 @@ async fn change(
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
     let NodeView { node: Node { id, state, spec, facts, .. }, tasks, .. } = get_node(client, node).await?;
-    for label in change.remove_labels.iter().filter(|label| !spec.labels.contains_key(*label)) {
-        output::warn(format!("{} has no label {label}", facts.hostname));
+    if let Some(label) = change.remove_labels.iter().find(|label| !spec.labels.contains_key(*label)) {
+        let host = &facts.hostname;
+        return Err(Failure::invalid(format!(
+            "node {host} has no label {label}; see orchctl node inspect {host}"
+        )));
     }
     let drains = change.availability == Some(Availability::Drain);
     let is_unchecked = drains && !change.if_room && flags.detach;

@@ -89,6 +89,7 @@ fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems) {
     let configs = problems.all("--config", &lists.config, value::file);
     on_top(&mut container.configs, configs, |file| PathBuf::from(file.path(ItemKind::Config)));
     let joined = container.networks.clone();
+    problems.all("--network", &lists.network, value::check_network_use);
     for text in &lists.network {
         let (network, aliases) = value::network_use(text);
         if !aliases.is_empty() {

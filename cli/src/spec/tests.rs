@@ -380,21 +380,33 @@ fn the_times_of_a_stop_are_taken_back() {
 }
 
 #[test]
-fn removing_what_is_not_there_is_a_warning() {
+fn removing_what_is_not_there_is_refused() {
     let spec = created(&["--name", "ispyb", "a"]).unwrap();
-    let (after, warnings) = updated(&spec, &["--env-rm", "X", "--mount-rm", "/x"]).unwrap();
-    assert_eq!((after, warnings.len()), (spec, 2));
+    for flag in ["--env-rm", "--mount-rm", "--secret-rm", "--network-rm", "--publish-rm", "--label-rm"] {
+        assert_eq!(updated(&spec, &[flag, "x"]).unwrap_err().problems[0].path, flag);
+    }
 }
 
 #[test]
-fn devices_are_removed_before_they_are_added_and_one_that_is_not_there_is_a_warning() {
+fn part_of_a_flag_that_would_be_dropped_is_refused() {
+    for (flag, text) in [
+        ("--network", "name=shop,aliass=db"),
+        ("--mount", "type=bind,src=/a,dst=/a,volume-opt=o=ro"),
+        ("--mount", "src=a,dst=/a,tmpfs-size=1m"),
+        ("--mount", "type=tmpfs,src=a,dst=/a"),
+    ] {
+        assert_eq!(created(&["--name", "web", flag, text, "web:1"]).unwrap_err().problems[0].path, flag);
+    }
+}
+
+#[test]
+fn devices_are_removed_before_they_are_added_and_one_that_is_not_there_is_refused() {
     let with = |device: &str| created(&["--name", "web", "--device", device, "web:1"]).unwrap();
     let line = ["--device-rm", "esrf.fr/camera", "--device", "esrf.fr/camera=2"];
     let (after, warnings) = updated(&with("esrf.fr/camera=1"), &line).unwrap();
     assert_eq!((after, warnings.len()), (with("esrf.fr/camera=2"), 0));
     let line = ["--device-rm", "/dev/kwm", "--device-rm", "esrf.fr/camera"];
-    let (after, warnings) = updated(&with("/dev/kvm"), &line).unwrap();
-    assert_eq!((after, warnings.len()), (with("/dev/kvm"), 2));
+    assert_eq!(updated(&with("/dev/kvm"), &line).unwrap_err().problems.len(), 2);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::{
     value::{self, Published},
 };
 
-/// The changed declaration, valid, and warnings about removals that found nothing.
+/// The changed declaration, valid, and warnings about what else the change takes away.
 ///
 /// # Errors
 /// Everything that is wrong with the flags, the file, or the whole.
@@ -116,6 +116,7 @@ impl Change {
         let goes = |text: &&String| lists.network_add.iter().all(|it| value::network_use(it).0 != **text);
         let rest: Vec<String> = lists.network_rm.iter().filter(left).filter(goes).cloned().collect();
         self.remove("--network-rm", &mut container.networks, &rest, |network, text| network == text);
+        self.problems.all("--network-add", &lists.network_add, value::check_network_use);
         for text in &lists.network_add {
             put(&mut container.networks, value::network_use(text).0, |a, b| a == b);
         }
@@ -255,7 +256,6 @@ impl Change {
         }
     }
 
-    /// Whoever mistypes a device would believe that the service has lost it.
     fn absent_devices(&mut self, removed: &[String], container: &ContainerSpec) {
         for text in removed {
             let is_there = match security::is_kind(text) {
@@ -268,8 +268,14 @@ impl Change {
         }
     }
 
+    /// Whoever mistypes a removal would believe that the variable, mount or port is gone.
     fn found_nothing(&mut self, flag: &str, what: &str) {
-        self.warnings.push(format!("{flag} {what}: there is no such thing; nothing to remove"));
+        let name = what
+            .split_once('=')
+            .filter(|_| flag == "--env-rm")
+            .map_or(what.to_owned(), |(name, _)| format!("{name}=…"));
+        self.problems
+            .add(flag, format!("the service has no \"{name}\"; check the name with orchctl service inspect"));
     }
 }
 
