@@ -41,7 +41,7 @@ pub struct AlertSet {
     /// An address that gets a JSON object: https://…
     #[arg(long, value_name = "URL", conflicts_with = "mail")]
     pub webhook: Option<String>,
-    /// A mail server: smtps://HOST[:PORT], or smtp://HOST[:PORT] with STARTTLS
+    /// A mail server: smtps://HOST[:PORT], smtp://HOST[:PORT] with STARTTLS, or smtp+insecure://HOST[:PORT] to allow clear text
     #[arg(long, value_name = "URL", requires = "from", requires = "to")]
     pub mail: Option<String>,
     /// The secret of the cluster that holds the webhook's token, or the mail server's password

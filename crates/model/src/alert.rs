@@ -42,6 +42,17 @@ pub enum AlertForm {
     Chat,
 }
 
+/// How the connection to a mail server is protected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MailSecurity {
+    /// `smtps://`: TLS from the first byte, with a verified certificate.
+    Tls,
+    /// `smtp://`: STARTTLS is required, with a verified certificate.
+    StartTls,
+    /// `smtp+insecure://`: STARTTLS with any certificate if that works, and otherwise clear text.
+    Insecure,
+}
+
 /// What an admin declares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -49,8 +60,8 @@ pub enum AlertForm {
 pub struct AlertSpec {
     /// Unique in the cluster: a DNS label.
     pub name: String,
-    /// Where messages go: `https://…`, or a mail server: `smtps://HOST:PORT`, or `smtp://HOST:PORT` with STARTTLS. Empty: the
-    /// secret's value is an address of `https`.
+    /// Where messages go: `https://…`, or a mail server: `smtps://HOST:PORT`, `smtp://HOST:PORT` with STARTTLS, or
+    /// `smtp+insecure://HOST:PORT` for a relay that may get mail in clear text. Empty: the secret's value is an address of `https`.
     pub url: String,
     /// What an address of `https` takes.
     pub form: AlertForm,
@@ -101,7 +112,11 @@ impl Declaration for AlertSpec {
     fn check(&self, problems: &mut Problems) {
         problems.judge("name", text::dns_label(&self.name));
         match self.mail_server() {
-            Some(_) => {
+            Some((_, security)) => {
+                let needs_tls = self.secret.is_some() || self.authority.is_some();
+                problems.ensure(security != MailSecurity::Insecure || !needs_tls, "url", || {
+                    "a password or an authority needs verified TLS; write smtp:// or smtps://".into()
+                });
                 check_mailbox(problems, "from", &self.from);
                 problems
                     .ensure(!self.to.is_empty(), "to", || "write at least one address: --to ADDRESS".into());
@@ -132,11 +147,12 @@ impl Declaration for AlertSpec {
 }
 
 impl AlertSpec {
-    /// The mail server's `HOST:PORT`, and whether it speaks TLS from the first byte; `None`: it is none.
-    pub fn mail_server(&self) -> Option<(String, bool)> {
+    /// The mail server's `HOST:PORT`, and how the connection is protected; `None`: it is none.
+    pub fn mail_server(&self) -> Option<(String, MailSecurity)> {
         let (rest, tls, port) = match self.url.split_once("://")? {
-            ("smtps", rest) => (rest, true, 465),
-            ("smtp", rest) => (rest, false, 25),
+            ("smtps", rest) => (rest, MailSecurity::Tls, 465),
+            ("smtp", rest) => (rest, MailSecurity::StartTls, 25),
+            ("smtp+insecure", rest) => (rest, MailSecurity::Insecure, 25),
             _ => return None,
         };
         let whole = [rest.to_owned(), format!("{rest}:{port}")];
@@ -308,8 +324,13 @@ mod tests {
         assert_eq!(wrong(&hidden), [""; 0]);
         assert_eq!(wrong(&spec("smtp://mail.example")), ["from", "to"]);
         let server = |url: &str| spec(url).mail_server();
-        assert_eq!(server("smtps://mail.example"), Some(("mail.example:465".into(), true)));
-        assert_eq!(server("smtp://mail.example:587"), Some(("mail.example:587".into(), false)));
+        assert_eq!(server("smtps://mail.example"), Some(("mail.example:465".into(), MailSecurity::Tls)));
+        assert_eq!(
+            server("smtp://mail.example:587"),
+            Some(("mail.example:587".into(), MailSecurity::StartTls))
+        );
+        let with_password = AlertSpec { secret: Some("pw".into()), ..spec("smtp+insecure://mail.example") };
+        assert_eq!(wrong(&with_password), ["url", "from", "to"]);
     }
 
     #[test]

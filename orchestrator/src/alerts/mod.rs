@@ -5,8 +5,9 @@
 //! heard lies in the replicated state: noted after it was sent, so that a new leader loses nothing. One that dies between
 //! the two leaves a message that comes twice, with the same id.
 //!
-//! Read in this order: this file, [`news`], [`message`], [`send`].
+//! Read in this order: this file, [`news`], [`message`], [`send`], [`chat`].
 
+mod chat;
 mod message;
 mod news;
 mod send;

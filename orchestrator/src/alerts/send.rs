@@ -14,12 +14,12 @@ use lettre::{
     },
 };
 use model::{
-    alert::{AlertForm, AlertSpec, is_https, mailbox},
+    alert::{AlertForm, AlertSpec, MailSecurity, is_https, mailbox},
     sealed::Clear,
 };
 use serde_json::json;
 
-use super::message::Message;
+use super::{chat, message::Message};
 
 /// For a request to a chat or a program.
 const POST_LIMIT: Duration = Duration::from_secs(10);
@@ -107,30 +107,29 @@ async fn post(spec: &AlertSpec, secret: Option<&str>, message: &Message) -> Resu
     if token.is_some_and(|token| token.contains(char::is_control)) {
         return Err("the value of its secret is no token: it has more than one line".into());
     }
-    let body = match spec.form {
-        AlertForm::Json => json!(message),
-        AlertForm::Chat => json!({ "text": chat(&message.text) }),
+    let bodies = match spec.form {
+        AlertForm::Json => vec![json!(message)],
+        AlertForm::Chat => chat::posts(&message.text),
     };
-    let client = https::client(spec.authority.as_deref(), crate::USER_AGENT);
-    let request = client.map_err(|error| error.to_string())?.post(url);
-    let request = request.header("content-type", "application/json").body(body.to_string());
-    let request = match token {
-        Some(token) => request.bearer_auth(token),
-        None => request,
-    };
-    let status = https::tell(request).await.map_err(|error| error.to_string())?;
-    if status.is_success() { Ok(()) } else { Err(format!("it answers {}", status.as_u16())) }
-}
-
-/// What comes out of images and containers must not call a whole channel: neither `@all` nor `<!channel>` is one any more
-/// with a space of no width in it.
-fn chat(text: &str) -> String {
-    text.replace('@', "@\u{200b}").replace('<', "<\u{200b}")
+    let client =
+        https::client(spec.authority.as_deref(), crate::USER_AGENT).map_err(|error| error.to_string())?;
+    for body in bodies {
+        let request = client.post(url).header("content-type", "application/json").body(body.to_string());
+        let request = match token {
+            Some(token) => request.bearer_auth(token),
+            None => request,
+        };
+        let status = https::tell(request).await.map_err(|error| error.to_string())?;
+        if !status.is_success() {
+            return Err(format!("it answers {}", status.as_u16()));
+        }
+    }
+    Ok(())
 }
 
 async fn connect(
     spec: &AlertSpec,
-    (server, is_tls): (String, bool),
+    (server, security): (String, MailSecurity),
     password: Option<&str>,
 ) -> Result<AsyncSmtpConnection, String> {
     let (host, port) = server.rsplit_once(':').ok_or("its address has no port")?;
@@ -141,20 +140,21 @@ async fn connect(
         tls = tls
             .add_root_certificate(Certificate::from_pem(authority.as_bytes()).map_err(|error| why(&error))?);
     }
-    // Such mail would also go without TLS, and a relay's certificate is often its own.
-    let is_optional = !is_tls && password.is_none() && spec.authority.is_none();
+    let is_tls = security == MailSecurity::Tls;
+    let is_optional = security == MailSecurity::Insecure && password.is_none();
     let tls = tls
         .dangerous_accept_invalid_certs(is_optional)
         .dangerous_accept_invalid_hostnames(is_optional)
         .build()
         .map_err(|error| why(&error))?;
+    let mut is_starting_tls = false;
     let connecting = async {
         let (name, at_once) = (ClientId::Domain(own_name(&spec.from)), is_tls.then(|| tls.clone()));
         let dial =
             |tls| AsyncSmtpConnection::connect_tokio1((host, port), Some(CONNECT_LIMIT), &name, tls, None);
         let mut server = dial(at_once).await?;
-        // A site's relay on port 25 may speak no TLS at all, or only such as is too old for us.
         if !is_tls && (server.can_starttls() || !is_optional) {
+            is_starting_tls = !is_optional;
             match server.starttls(tls, &name).await {
                 Err(_) if is_optional => server = dial(None).await?,
                 started => started?,
@@ -168,7 +168,13 @@ async fn connect(
     };
     connecting.await.map_err(|error| {
         let of_tls = https::tls_error(&error, "write smtp:// for a port with STARTTLS");
-        of_tls.map_or_else(|| why(&error), |error| error.to_string())
+        let cause = of_tls.map_or_else(|| why(&error), |error| error.to_string());
+        if is_starting_tls && password.is_none() {
+            return format!(
+                "STARTTLS failed: {cause}; name the server's authority with --ca, or write smtp+insecure:// to allow clear text"
+            );
+        }
+        cause
     })
 }
 
@@ -284,10 +290,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_relay_without_tls_gets_the_mail_and_never_a_password() {
+    async fn an_insecure_relay_gets_the_mail_and_never_a_password() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let spec = AlertSpec {
-            url: format!("smtp://{}", listener.local_addr().expect("bound")),
+            url: format!("smtp+insecure://{}", listener.local_addr().expect("bound")),
             from: "orch@site.example".into(),
             to: vec!["it@site.example".into()],
             ..AlertSpec::default()
@@ -305,7 +311,7 @@ mod tests {
             assert!(!heard.contains("AUTH"), "{heard}");
             assert_eq!(heard.contains("MIME-Version: 1.0"), is_taken, "{heard}");
         }
-        let spec = AlertSpec { url: spec.url.replace("smtp:", "smtps:"), ..spec };
+        let spec = AlertSpec { url: spec.url.replace("smtp+insecure:", "smtps:"), ..spec };
         let greeted = async {
             let mut stream = listener.accept().await.expect("a client").0;
             stream.write_all(b"220 relay\r\n").await.map(|()| stream)
@@ -315,25 +321,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tls_may_fail_unless_an_authority_is_named() {
+    async fn mail_goes_in_clear_text_only_where_that_is_declared() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let mut spec = AlertSpec {
-            url: format!("smtp://{}", listener.local_addr().expect("bound")),
+            url: format!("smtp+insecure://{}", listener.local_addr().expect("bound")),
             from: "orch@site.example".into(),
             to: vec!["it@site.example".into()],
             ..AlertSpec::default()
         };
         let message = Message::test("it");
-        let _serves = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
-            for offers_tls in [true, true, false] {
-                relay(listener.accept().await.expect("a client").0, offers_tls).await;
-            }
-        }));
-        assert!(send(&spec, None, &message, Recipients::ALL).await.expect("sent").is_taken);
-        let made = rcgen::generate_simple_self_signed(["relay".to_owned()]).expect("a certificate");
-        spec.authority = Some(made.cert.pem());
-        let refusal = send(&spec, None, &message, Recipients::ALL).await.expect_err("it offers none");
-        assert!(refusal.contains("STARTTLS"), "{refusal}");
+        let heard = async |offers_tls| relay(listener.accept().await.expect("a client").0, offers_tls).await;
+        let twice = async { heard(true).await + &heard(true).await };
+        let (sent, told) = tokio::join!(send(&spec, None, &message, Recipients::ALL), twice);
+        assert!(sent.is_ok() && told.contains("This is a test"), "{sent:?} {told}");
+
+        spec.url = spec.url.replace("+insecure", "");
+        for offers_tls in [true, false] {
+            let (sent, told) = tokio::join!(send(&spec, None, &message, Recipients::ALL), heard(offers_tls));
+            assert!(
+                sent.expect_err("no TLS").contains("smtp+insecure://") && !told.contains("MAIL"),
+                "{told}"
+            );
+        }
     }
 
     #[tokio::test]
@@ -341,7 +350,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let to = ["gone@site.example", "short@localhost", "grey@site.example", "it@site.example"];
         let spec = AlertSpec {
-            url: format!("smtp://{}", listener.local_addr().expect("bound")),
+            url: format!("smtp+insecure://{}", listener.local_addr().expect("bound")),
             from: "orch@site.example".into(),
             to: to.map(str::to_owned).into(),
             ..AlertSpec::default()
@@ -363,11 +372,6 @@ mod tests {
         let spec = AlertSpec { to: vec!["filtered@site.example".into()], ..spec };
         let sent = tokio::join!(send(&spec, None, &message, Recipients::ALL), heard()).0.expect("an answer");
         assert!(!sent.is_taken && !sent.refused[0].is_transient, "{sent:?}");
-    }
-
-    #[test]
-    fn a_log_line_calls_nobody_in_a_chat() {
-        assert_eq!(chat("mail @all <!channel>"), "mail @\u{200b}all <\u{200b}!channel>");
     }
 
     #[test]

@@ -179,6 +179,7 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     let text = heard("web: 0 of 1 replicas serve");
     assert!(!texts().concat().contains("mx-cache"), "{:?}", texts());
     assert!(text.contains("release 1 by operator ") && text.contains("orchctl why web"), "{text}");
+    assert!(text.starts_with("```\n") && text.ends_with("\n```"), "a chat renders no markup in it: {text}");
     let noted = || ctl.json(&["alert", "ls"]).ok().filter(|views| views[0]["told"][0]["name"] == "web");
     cluster.ask("the managers to remember that", PATIENCE, noted).expect("noted");
 
@@ -219,7 +220,7 @@ fn a_receiver_that_hangs_holds_no_other_up() {
     let (ctl, (taken, mails)) = (cluster.ctl(), mpsc::channel());
     let [silent, relay] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
     for (name, server) in [("first", &silent), ("second", &relay)] {
-        let url = format!("smtp://{}", server.local_addr().expect("bound"));
+        let url = format!("smtp+insecure://{}", server.local_addr().expect("bound"));
         let mail = ["--mail", &url, "--from", "orch@site.example", "--to", "it@site.example"];
         ctl.ok(&[&["alert", "set", name, "--about", name, "--after", "1s"], &mail[..]].concat())
             .expect("declared");
@@ -280,7 +281,7 @@ fn recipient_that_is_greylisted_gets_its_mails_later_in_their_order_and_the_othe
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let (ctl, (taken, mails)) = (cluster.ctl(), mpsc::channel());
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("smtp://{}", listener.local_addr().expect("bound"));
+    let url = format!("smtp+insecure://{}", listener.local_addr().expect("bound"));
     std::thread::spawn(move || greylisting_relay(&listener, 2, &taken));
     let who = ["--from=orch@x.example", "--to=grey@x.example", "--to=it@x.example", "--to=full@x.example"];
     ctl.ok(&[&["alert", "set", "it", "--mail", &url, "--after", "1s"], &who[..]].concat()).expect("declared");
@@ -294,7 +295,7 @@ fn recipient_that_is_greylisted_gets_its_mails_later_in_their_order_and_the_othe
 }
 
 #[test]
-fn relay_with_a_certificate_of_its_own_gets_mail_but_no_password() -> anyhow::Result<()> {
+fn relay_with_an_unknown_certificate_gets_mail_only_if_declared_insecure() -> anyhow::Result<()> {
     let made = rcgen::generate_simple_self_signed(vec!["another-name".to_owned()])?;
     let key = rustls_pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
     let tls = rustls::ServerConfig::builder_with_provider(https::provider())
@@ -318,15 +319,16 @@ fn relay_with_a_certificate_of_its_own_gets_mail_but_no_password() -> anyhow::Re
     let (ctl, password) = (cluster.ctl(), cluster.dir().join("password"));
     std::fs::write(&password, "harmless")?;
     ctl.ok(&["secret", "create", "mail", &password.display().to_string()])?;
-    let greeting = |more: &[&str]| {
+    let greeting = |url: &str, more: &[&str]| {
         let set =
-            ["alert", "set", "it", "--mail", &url, "--from", "orch@site.example", "--to", "it@site.example"];
+            ["alert", "set", "it", "--mail", url, "--from", "orch@site.example", "--to", "it@site.example"];
         ctl.ok(&[&set, more].concat())?;
         ctl.say(&["alert", "test", "it"]);
         anyhow::Ok(heard.recv_timeout(PATIENCE)?)
     };
-    let line = greeting(&[])?.unwrap_or_default();
+    assert_eq!(greeting(&url, &[])?, None);
+    let line = greeting(&url.replace("smtp:", "smtp+insecure:"), &[])?.unwrap_or_default();
     assert!(line.starts_with("EHLO ") && line.contains('.') && !line.contains('['), "{line}");
-    assert_eq!(greeting(&["--secret", "mail"])?, None);
+    assert_eq!(greeting(&url, &["--secret", "mail"])?, None);
     Ok(())
 }
