@@ -37,7 +37,7 @@ orch:stack:diff:
   stage: review
   before_script:
     - unset ORCH_TOKEN ORCH_TOKEN_FILE
-    # Who may change the stack is shown its variables, and GitLab masks no former value.
+    # The code of a merge request must not get the rights to deploy.
     - export ORCH_CONFIG="${ORCH_VIEWER_FILE:?is not set for this pipeline}"
   script:
     - orchctl stack diff $ORCH_COMPOSE "$ORCH_STACK"

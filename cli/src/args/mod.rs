@@ -60,7 +60,7 @@ pub use item::{ConfigCommand, ItemCreate, ItemUpdate, SecretCommand};
 pub use job::{CronCommand, CronSet, JobCommand, JobCreate, JobFlags, OnLostArg, OverlapArg, Run};
 pub use login::{Dashboard, Login, LoginMethodCommand, LoginMethodSet, Logout};
 pub use maintain::{Maintain, Rebalance};
-pub use object::{Apply, Delete, Files, Get, OutputArg};
+pub use object::{Apply, Delete, Diff, Files, Get, OutputArg, ShowValues};
 pub use pipeline::{BindingCommand, BindingCreate, IssuerCommand, IssuerSet, RefTypeArg};
 pub use policy::{GrantFlags, PolicyCommand, PolicySet};
 pub use registry::{RegistryCommand, RegistrySet};
@@ -277,7 +277,7 @@ pub enum Command {
     )]
     Apply(Apply),
     /// Show what `apply` would change: exit code 0 nothing, 1 something
-    Diff(Files),
+    Diff(Diff),
     /// Remove objects of any kind
     Delete(Delete),
     /// Create, change, look at and remove services

@@ -44,6 +44,25 @@ pub struct Files {
     pub files: Vec<PathBuf>,
 }
 
+/// `diff`
+#[derive(Debug, Clone, Args)]
+pub struct Diff {
+    /// What.
+    #[command(flatten)]
+    pub files: Files,
+    /// What to print.
+    #[command(flatten)]
+    pub values: ShowValues,
+}
+
+/// `--show-values`
+#[derive(Debug, Clone, Copy, Args)]
+pub struct ShowValues {
+    /// Print the values of variables, commands, health checks, labels and configs, which may contain passwords
+    #[arg(long)]
+    pub show_values: bool,
+}
+
 /// `apply`
 #[derive(Debug, Clone, Default, Args)]
 pub struct Apply {

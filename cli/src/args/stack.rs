@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{KeepMigration, ListFlags, WaitFlags};
+use super::{KeepMigration, ListFlags, ShowValues, WaitFlags};
 
 /// `stack …`
 #[derive(Debug, Subcommand)]
@@ -29,6 +29,9 @@ pub enum StackCommand {
         /// End with 1 when there is something to change, and with 2 after an error
         #[arg(long)]
         exit_code: bool,
+        /// What to print.
+        #[command(flatten)]
+        values: ShowValues,
     },
     /// Say what becomes of each key of Compose files; needs no cluster
     Check {
@@ -64,6 +67,9 @@ pub enum StackCommand {
     Drift {
         /// Which
         stack: String,
+        /// What to print.
+        #[command(flatten)]
+        values: ShowValues,
     },
     /// Take back what the last deployment changed
     Rollback {

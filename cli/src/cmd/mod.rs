@@ -293,7 +293,7 @@ async fn carry_out(cli: Cli) -> Result<Code, Failure> {
     match command {
         Command::Get(get) => object::get(&session, get).await,
         Command::Apply(apply) => object::apply(&session, apply).await,
-        Command::Diff(files) => object::diff(&session, files).await.map_err(Failure::of_comparison),
+        Command::Diff(diff) => object::diff(&session, diff).await.map_err(Failure::of_comparison),
         Command::Delete(delete) => object::delete(&session, delete).await,
         Command::Service(command) => service::run(&session, command).await,
         Command::Stack(command) => stack::run(&session, command).await,

@@ -16,6 +16,7 @@ pub mod logins;
 pub mod pipelines;
 pub mod policy;
 pub mod progress;
+pub mod redact;
 pub mod rows;
 pub mod select;
 pub mod table;

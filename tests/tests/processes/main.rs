@@ -9,6 +9,7 @@ mod authority;
 mod backup;
 mod damage;
 mod deploy_tokens;
+mod diff_values;
 mod docker;
 mod faults;
 mod id_tokens;

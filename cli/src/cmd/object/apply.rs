@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::{Method, StatusCode};
 use model::{
+    hidden::HIDDEN,
     item::ItemKind,
     obstacle::{Obstacle, port_kept_by},
     placement::Constraint,
@@ -15,11 +16,11 @@ use serde_json::{Value, json};
 
 use super::{Kind, Told, declared, delete, escaped, kinds, named, unreadable};
 use crate::{
-    args::{Apply, Files},
+    args::{Apply, Diff},
     client::Client,
     cmd::{Session, item::if_there},
     exit::{Code, Failure},
-    output::{self, json, progress::Progress},
+    output::{self, json, progress::Progress, redact::Redaction},
     spec::documents::{self, Document},
     wait::{self, Target, converge::Expected},
 };
@@ -321,14 +322,15 @@ fn has_value(tree: &Value) -> bool {
 ///
 /// # Errors
 /// A declaration is wrong or refused.
-pub async fn diff(session: &Session, files: Files) -> Result<Code, Failure> {
+pub async fn diff(session: &Session, Diff { files, values }: Diff) -> Result<Code, Failure> {
     let documents = documents::load(&files.files)?;
     let client = session.client()?;
     let kinds = kinds(&client).await?;
     let steps = plan(&client, &kinds, documents).await?;
     let mut found = Vec::new();
     for Step { kind, document, told, .. } in steps {
-        let told = match told {
+        let redaction = Redaction { kind: &kind.kind, show_values: values.show_values };
+        let mut told = match told {
             Ok(told) => told,
             Err(_) => {
                 // What is not there, or may not be read, is shown whole.
@@ -348,8 +350,10 @@ pub async fn diff(session: &Session, files: Files) -> Result<Code, Failure> {
         }
         if !session.global.json {
             output::print(format!("{}/{} {}", kind.kind, document.name, told.change));
-            difference(&told).iter().for_each(|line| output::print(format!("  {line}")));
+            difference(&told, redaction).iter().for_each(|line| output::print(format!("  {line}")));
         }
+        redaction.apply("", &mut told.before);
+        redaction.apply("", &mut told.after);
         let (replaced, stopped) = (&told.replaced, &told.stopped);
         found.push(json!({
             "kind": kind.kind, "name": document.name, "change": told.change,
@@ -607,7 +611,7 @@ async fn surplus<'a>(
 }
 
 /// The fields that differ, and the replicas that would go.
-fn difference(told: &Told) -> Vec<String> {
+fn difference(told: &Told, redaction: Redaction<'_>) -> Vec<String> {
     let [before, after] = [&told.before, &told.after].map(|tree| {
         let mut leaves = BTreeMap::new();
         flatten(tree, String::new(), &mut leaves);
@@ -618,10 +622,11 @@ fn difference(told: &Told) -> Vec<String> {
     paths.dedup();
     let mut lines = Vec::new();
     for path in paths.into_iter().filter(|path| before.get(*path) != after.get(*path)) {
-        let [old, new] = [before.get(path), after.get(path)];
+        let shown = |text| if redaction.hides(path) { HIDDEN } else { String::as_str(text) };
+        let [old, new] = [before.get(path).map(shown), after.get(path).map(shown)];
         if [old, new].into_iter().flatten().any(|text| text.contains('\n')) {
             lines.push(format!("  {path}:"));
-            lines.extend(changed_lines(old.map_or("", String::as_str), new.map_or("", String::as_str)));
+            lines.extend(changed_lines(old.unwrap_or_default(), new.unwrap_or_default()));
             continue;
         }
         lines.extend(old.map(|value| format!("- {path}: {value}")));
@@ -756,12 +761,13 @@ mod tests {
             warnings: Vec::new(),
             stopped: Vec::new(),
         };
-        let lines = difference(&told(tree("a\nb\nc\n", 2), tree("a\nB\nB\nc\n", 3)));
+        let all = Redaction { kind: "config", show_values: true };
+        let lines = difference(&told(tree("a\nb\nc\n", 2), tree("a\nB\nB\nc\n", 3)), all);
         assert_eq!(
             lines,
             ["- mode.replicated: 2", "+ mode.replicated: 3", "  value:", "-   b", "+   B", "+   B"]
         );
-        let hidden = difference(&told(tree("a", 1), tree("a", 1)));
+        let hidden = difference(&told(tree("a", 1), tree("a", 1)), all);
         assert_eq!(hidden, ["another value, which is not shown"]);
     }
 }

@@ -20,7 +20,7 @@ use std::{
 
 use futures_util::future::join_all;
 use model::{
-    cron::Cron,
+    cron::{Cron, CronSpec},
     hidden::HIDDEN,
     item::ItemKind,
     job::JobState,
@@ -35,11 +35,11 @@ use model::{
 
 use super::{Session, ps, service};
 use crate::{
-    args::{ComposeFiles, Get, ListFlags, OutputArg, StackCommand},
+    args::{ComposeFiles, Get, ListFlags, OutputArg, ShowValues, StackCommand},
     client::Client,
     compose::{self, NAMESPACE, Remark, Stack, StackFile, Verdict, short},
     exit::{Code, Failure},
-    output::{self, rows, table::Table},
+    output::{self, redact::Redaction, rows, table::Table},
 };
 use plan::{Change, Field, Plan, Present, is_of};
 
@@ -72,11 +72,11 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
                 }
             }
         }
-        StackCommand::Diff { files, exit_code } => {
+        StackCommand::Diff { files, exit_code, values } => {
             let compared = async {
                 let stack = read(&files)?;
                 tell(&stack.remarks);
-                diff(session, &stack, exit_code).await
+                diff(session, &stack, exit_code, values).await
             };
             compared.await.map_err(|failure| if exit_code { failure.of_comparison() } else { failure })
         }
@@ -121,7 +121,9 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             }
             Ok(Code::DONE)
         }
-        StackCommand::Drift { stack } => drift(session, &stack).await.map_err(Failure::of_comparison),
+        StackCommand::Drift { stack, values } => {
+            drift(session, &stack, values).await.map_err(Failure::of_comparison)
+        }
         StackCommand::Rollback { stack, once, migration, wait } => {
             undo::rollback(session, &stack, (once, migration), &wait).await
         }
@@ -312,7 +314,7 @@ async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Fa
     Ok(Present { outdated, ..present })
 }
 
-async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code, Failure> {
+async fn diff(session: &Session, stack: &Stack, exit_code: bool, shown: ShowValues) -> Result<Code, Failure> {
     let client = session.client()?;
     let mut present = present_with_tags(&client, stack).await?;
     present.keeps_networks(stack)?;
@@ -329,7 +331,7 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
             assume_hidden(&declared.name, Arc::make_mut(&mut known.job), &declared.job);
         }
     }
-    let plan = Plan::new(stack, &present, 0);
+    let mut plan = Plan::new(stack, &present, 0);
     present.older_values(stack, &plan).into_iter().for_each(output::warn);
     let effects = admit::effects(&client, &plan, &present).await?;
     let mut refused = match migrations::no_job_runs_ahead(&client, &plan, &present, None).await {
@@ -360,8 +362,16 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
         }
     }
     let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
+    plan.services.iter_mut().for_each(|service| redact(&mut service.fields, shown));
+    let redacted = |(cron, fields): &mut (CronSpec, Vec<Field>)| {
+        let mut tree = serde_json::json!(cron);
+        Redaction { kind: "cron", show_values: shown.show_values }.apply("", &mut tree);
+        redact(fields, shown);
+        serde_json::json!([tree, fields])
+    };
+    let crons: Vec<_> = plan.crons.iter_mut().map(redacted).collect();
     let told = serde_json::json!({
-        "changes": changes, "services": plan.services, "crons": plan.crons, "values": values, "effects": effects, "surplus": plan.surplus,
+        "changes": changes, "services": plan.services, "crons": crons, "values": values, "effects": effects, "surplus": plan.surplus,
         "refusal": refused, "others": others,
     });
     let last = refused.map(|why| format!("\nthe deployment would be refused: {why}")).unwrap_or_default();
@@ -466,6 +476,14 @@ fn effect_of(effect: &Result<Preview, String>) -> String {
     }
 }
 
+/// Hides the values of fields that may contain a password.
+fn redact(fields: &mut [Field], ShowValues { show_values }: ShowValues) {
+    let redaction = Redaction { kind: "service", show_values };
+    for Field { path, before, after } in fields {
+        before.iter_mut().chain(after).for_each(|value| redaction.apply(path, value));
+    }
+}
+
 fn changed(field: &Field) -> String {
     let shown = |value: &Option<serde_json::Value>| match value {
         None => "(default)".to_owned(),
@@ -526,7 +544,7 @@ async fn would_change(client: &Client, request: Request) -> Option<bool> {
     client.ask::<Preview>(Request::Preview(Box::new(request))).await.ok()?.changes
 }
 
-async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
+async fn drift(session: &Session, stack: &str, shown: ShowValues) -> Result<Code, Failure> {
     let client = session.client()?;
     let mut drifted: BTreeMap<String, Vec<Field>> = BTreeMap::new();
     let mut unknown = Vec::new();
@@ -550,7 +568,9 @@ async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
         }
         let earlier = service.releases.iter().rev().map(|release| &release.spec).chain(&service.previous);
         let as_deployed = earlier.into_iter().find(|spec| plan::digest(spec) == *deployed);
-        let fields = as_deployed.map(|before| plan::differences(before, &service.spec)).unwrap_or_default();
+        let mut fields =
+            as_deployed.map(|before| plan::differences(before, &service.spec)).unwrap_or_default();
+        redact(&mut fields, shown);
         drifted.insert(service.spec.name.clone(), fields);
     }
     if !unknown.is_empty() {
