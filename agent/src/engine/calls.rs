@@ -201,7 +201,6 @@ impl Engine {
         }
         let options = CreateContainerOptionsBuilder::new().name(&request.name).build();
         let mut files = self.files(request)?;
-        files.extend(self.resolver(request).await?);
         self.is_what_was_signed(request).await?;
         self.has_free_ports(request).await?;
         self.are_mounted(&request.spec).await?;
@@ -213,6 +212,10 @@ impl Engine {
             let is_alone = request.networks.is_empty() && !request.spec.security.network_host;
             let isolated =
                 if is_alone { self.isolated(&request.labels).await.map_err(creating)? } else { None };
+            // On the default bridge and in the node's network the engine answers no names.
+            if isolated.is_some() || !request.networks.is_empty() {
+                files.extend(self.resolver(&request).await?);
+            }
             files.extend(self.docker_api(&request, &held_for(labels_of(&request)))?);
             let mut body = create::body(&request, files, self.cpu_millis(), isolated);
             self.hand_over(&client, &request.devices, &mut body).await?;
@@ -271,10 +274,11 @@ impl Engine {
             .map_err(|error| EngineError { kind: EngineErrorKind::Other, message: error.to_string() })?
     }
 
-    /// The mount by which a container in networks asks this node for names, unless its service brings its own.
+    /// The mount by which a container bypasses the engine's resolver, unless its service brings its own.
     async fn resolver(&self, request: &ContainerRequest) -> Result<Option<DockerMount>, EngineError> {
-        let brings_own = request.spec.mounts.iter().any(|mount| mount.target == RESOLV_CONF);
-        let networks = self.0.networks.as_ref().filter(|_| !request.networks.is_empty() && !brings_own);
+        let brings_own = request.spec.mounts.iter().any(|mount| mount.target == RESOLV_CONF)
+            || request.spec.files().any(|(kind, file)| file.path(kind) == RESOLV_CONF);
+        let networks = self.0.networks.as_ref().filter(|_| !brings_own);
         // An engine on another machine does not find the file.
         let Some(networks) = networks.filter(|_| self.0.address.starts_with("unix://")) else {
             return Ok(None);
@@ -285,7 +289,7 @@ impl Engine {
                 message: format!("writing the container's {RESOLV_CONF}: {error}"),
             }
         })?;
-        Ok(Some(self.own_file(&file, RESOLV_CONF.to_owned())))
+        Ok(file.map(|file| self.own_file(&file, RESOLV_CONF.to_owned())))
     }
 
     /// The request with the places of this machine that its container is to get, held for it until it has started.

@@ -73,17 +73,23 @@ impl Networks {
         &self.0.routing
     }
 
-    /// The file that a container in these networks gets as its `/etc/resolv.conf`.
+    /// The file that a container in these networks gets as its `/etc/resolv.conf`; `None`: it keeps
+    /// the engine's.
     ///
     /// # Errors
     /// It cannot be written.
-    pub async fn resolver(&self, networks: &[NetworkRoute], runtime: &Runtime) -> io::Result<PathBuf> {
+    pub async fn resolver(
+        &self,
+        networks: &[NetworkRoute],
+        runtime: &Runtime,
+    ) -> io::Result<Option<PathBuf>> {
         let (own, networks, runtime) = (self.clone(), networks.to_vec(), runtime.clone());
         // On a thread of its own: a busy disk must not hold up the heartbeats.
         let written = tokio::task::spawn_blocking(move || {
+            let servers = resolver::servers(&networks, &runtime);
             // One at a time: several containers may need the same file.
             let _made = own.0.made.blocking_lock();
-            resolver::file(&own.0.directory, &networks, &runtime)
+            (!servers.is_empty()).then(|| resolver::file(&own.0.directory, &servers, &runtime)).transpose()
         });
         written.await?
     }

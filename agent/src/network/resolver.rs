@@ -1,35 +1,64 @@
 //! Where containers ask for names.
 //!
-//! The engine's own resolver takes every container's host name for a name in its networks, so that a
-//! container that is called `mariadb` would hide the service of that name from its neighbours. So
-//! containers in a network ask this node's name server, without the engine's in between.
+//! The engine's own resolver answers with the host names and names of all containers on the same
+//! bridge, so one container could hide a service or a machine of the site from its neighbours.
+//! Containers therefore bypass it: those in a network ask this node's name server, and the others,
+//! which share one bridge across all teams, ask the node's upstream servers.
 
 use std::{
     fs::{DirBuilder, Permissions},
     io,
+    net::{IpAddr, Ipv4Addr},
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use model::{hash::Fnv, route::NetworkRoute, runtime::Runtime};
 
+use crate::resolvers::Resolvers;
+
 /// Below the agent's directory.
 pub const DIRECTORY: &str = "resolvers";
+const HOST_FILE: &str = "/etc/resolv.conf";
+/// systemd-resolved's address, and the file in which it lists the servers that it asks.
+const RESOLVED: (Ipv4Addr, &str) = (Ipv4Addr::new(127, 0, 0, 53), "/run/systemd/resolve/resolv.conf");
 
-/// The file that a container in these networks gets as its `/etc/resolv.conf`. It stays, since the
+/// The name servers of a container in these networks. Empty: the node has only servers that the
+/// container cannot reach, so the engine has to forward its queries.
+pub fn servers(networks: &[NetworkRoute], runtime: &Runtime) -> Vec<IpAddr> {
+    match networks.first() {
+        // The first one knows the names of all. musl asks every server at once, and of a name that two
+        // networks have would take whichever answer comes first.
+        Some(network) => vec![network.gateway().into()],
+        None if runtime.dns.is_empty() => upstream(Path::new(HOST_FILE), Path::new(RESOLVED.1)),
+        None => runtime.dns.clone(),
+    }
+}
+
+/// The node's name servers that a container reaches: it has its own loopback, and no IPv6.
+fn upstream(host_file: &Path, resolved_file: &Path) -> Vec<IpAddr> {
+    let mut servers = Resolvers::new(host_file).list();
+    if servers == [RESOLVED.0] {
+        servers = Resolvers::new(resolved_file).list();
+    }
+    servers.retain(|server| server.is_ipv4() && !server.is_loopback() && !server.is_unspecified());
+    servers
+}
+
+/// The file that a container with these [`servers`] gets as its `/etc/resolv.conf`. It stays, since the
 /// container may start again after the machine has.
 ///
 /// # Errors
 /// The disk is full or fails.
-pub fn file(agent: &Path, networks: &[NetworkRoute], runtime: &Runtime) -> io::Result<PathBuf> {
+pub fn file(agent: &Path, servers: &[IpAddr], runtime: &Runtime) -> io::Result<PathBuf> {
     let directory = agent.join(DIRECTORY);
     DirBuilder::new().recursive(true).mode(0o755).create(&directory)?;
-    let gateways: Vec<String> = networks.iter().map(|network| network.gateway().to_string()).collect();
-    let host = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    let text = text(&gateways, &host, runtime);
+    let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
+    let host = std::fs::read_to_string(HOST_FILE).unwrap_or_default();
+    let text = text(&servers, &host, runtime);
     let mut hash = Fnv::new();
     hash.write(text.as_bytes());
-    let path = directory.join(format!("{}-{:016x}", gateways.join("-"), hash.finish()));
+    let path = directory.join(format!("{}-{:016x}", servers.join("-"), hash.finish()));
     // An earlier release did not sync it, and a loss of power may have emptied it.
     if std::fs::read(&path).is_ok_and(|there| there == text.as_bytes()) {
         return Ok(path);
@@ -43,7 +72,7 @@ pub fn file(agent: &Path, networks: &[NetworkRoute], runtime: &Runtime) -> io::R
 }
 
 /// Search domains and options are the host's, as with the engine's own file, unless the service brings some.
-fn text(gateways: &[String], host: &str, runtime: &Runtime) -> String {
+fn text(servers: &[String], host: &str, runtime: &Runtime) -> String {
     let of_host =
         |keys: &'static [&str]| host.lines().map(str::trim).filter(|line| keys.contains(&word(line)));
     // A lone dot means none, and systemd-resolved writes one; musl would append it to names.
@@ -63,9 +92,7 @@ fn text(gateways: &[String], host: &str, runtime: &Runtime) -> String {
     if !options.iter().any(is_ndots) {
         options.push("ndots:0");
     }
-    // The first one knows the names of all. musl asks every server at once, and of a name that two
-    // networks have would take whichever answer comes first.
-    let servers = gateways.iter().take(1).map(|gateway| format!("nameserver {gateway}"));
+    let servers = servers.iter().map(|server| format!("nameserver {server}"));
     // In one line: Netty reads only the first.
     let options = format!("options {}", options.join(" "));
     let lines: Vec<String> = servers.chain(kept).chain(search).chain([options]).collect();
@@ -104,7 +131,34 @@ mod tests {
         assert_eq!(text(&[], "", &own), "options ndots:1\n");
         assert_eq!(text(&[], "search .\n", &own), "options ndots:1\n");
         assert_eq!(text(&[], "search a.example .\n", &own), "search a.example\noptions ndots:1\n");
-        let four: Vec<String> = (1..5).map(|number| format!("10.128.{number}.1")).collect();
-        assert_eq!(text(&four, "", &Runtime::default()).matches("nameserver").count(), 1);
+    }
+
+    #[test]
+    fn container_in_several_networks_asks_only_its_first_gateway() {
+        let networks = [1, 2].map(|nth| NetworkRoute {
+            network: model::id::NetworkId(nth.into()),
+            name: "shop".into(),
+            base: Ipv4Addr::new(10, 128 + nth, 0, 0),
+            number: 3,
+            internal: false,
+        });
+        let own = Runtime { dns: vec![[192, 0, 2, 1].into()], ..Runtime::default() };
+        assert_eq!(servers(&networks, &own), [Ipv4Addr::new(10, 129, 3, 1)]);
+        assert_eq!(servers(&[], &own), own.dns);
+    }
+
+    #[test]
+    fn container_without_a_network_asks_the_upstream_servers_that_it_reaches() {
+        let directory = tempfile::tempdir().unwrap();
+        let [host, resolved] = ["host", "resolved"].map(|name| directory.path().join(name));
+        std::fs::write(&resolved, "nameserver 192.0.2.9\n").unwrap();
+        for (text, expected) in [
+            ("nameserver 127.0.0.1\nnameserver 2001:db8::1\nnameserver 192.0.2.1\n", "[192.0.2.1]"),
+            ("nameserver 127.0.0.53\n", "[192.0.2.9]"),
+            ("nameserver 127.0.0.1\n", "[]"),
+        ] {
+            std::fs::write(&host, text).unwrap();
+            assert_eq!(format!("{:?}", upstream(&host, &resolved)), expected);
+        }
     }
 }

@@ -77,11 +77,21 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
     let others = aliases
         .iter()
         .flat_map(|(network, names)| names.iter().map(move |name| Name::Host { network, name }));
+    let hostname = container.hostname.iter().filter(|name| can_shadow(name));
+    let hosts =
+        hostname.flat_map(|name| container.networks.iter().map(move |network| Name::Host { network, name }));
     let certificates = ports.iter().filter_map(IngressPort::certificate).map(Name::Certificate);
     let mut all = in_container(container);
-    all.extend(own.chain(others).chain(certificates).chain(ports.iter().map(Name::Port)));
+    all.extend(own.chain(others).chain(hosts).chain(certificates).chain(ports.iter().map(Name::Port)));
     all.extend(failover.iter().filter(|it| !it.peer.is_empty()).map(|it| Name::Peer(&it.peer)));
     all
+}
+
+/// Whether a host name may be a name that others look up. The engine answers with it on the bridges
+/// of its networks. A template makes it the replica's own, except in front of a domain.
+fn can_shadow(hostname: &str) -> bool {
+    let mut literals = hostname.split("}}").filter_map(|part| part.split("{{").next());
+    !hostname.contains("{{") || literals.any(|text| text.contains('.'))
 }
 
 fn in_container(container: &ContainerSpec) -> Vec<Name<'_>> {
@@ -102,6 +112,8 @@ fn in_container(container: &ContainerSpec) -> Vec<Name<'_>> {
         counted: _,
         // Addresses of collectors and name servers, which are nobody's (docs/security.md).
         runtime: _,
+        // A name in its networks, see `names`.
+        hostname: _,
         // The container's own.
         pull: _,
         command: _,
@@ -110,7 +122,6 @@ fn in_container(container: &ContainerSpec) -> Vec<Name<'_>> {
         labels: _,
         user: _,
         workdir: _,
-        hostname: _,
         healthcheck: _,
         probes: _,
         on_standby: _,

@@ -231,6 +231,17 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
     assert!(create(&mal, "ldap.example.org", &["front"], None).is_err_and(is_denied));
     create(&mal, "guest", &["front"], Some("cache")).expect("nobody's");
     assert!(create(&ann, "cache", &[], None).is_err_and(is_denied), "in the default network too");
+
+    let mut with_hostname = |hostname: &str| {
+        let mut spec = of_team("ldap", "mal");
+        spec.template.container.networks = vec!["front".into()];
+        spec.template.container.hostname = Some(hostname.into());
+        world.insist(mal.clone(), Request::CreateService(spec.into())).map(drop)
+    };
+    for hostname in ["ldap.example.org", "{{.Service.Name}}.example.org", "db"] {
+        assert!(with_hostname(hostname).is_err_and(is_denied), "{hostname}");
+    }
+    with_hostname("ldap-{{.Task.Slot}}").expect("nobody's");
 }
 
 #[test]
