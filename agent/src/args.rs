@@ -34,6 +34,16 @@ pub enum Command {
         #[arg(long)]
         leases: PathBuf,
     },
+    /// Pause containers until standard input closes, for 2 s at most; started by the agent for a backup.
+    #[command(hide = true)]
+    Pause {
+        /// The engine's address.
+        #[arg(long)]
+        engine: String,
+        /// Their ids.
+        #[arg(required = true)]
+        containers: Vec<String>,
+    },
     /// Mount a place for a container or a backup, or release it, where the agent's service manager does not let it; started by that.
     #[command(hide = true)]
     Hold(Hold),

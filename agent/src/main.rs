@@ -93,6 +93,7 @@ fn start(cli: Cli) -> Result<()> {
         Command::Join(join) => runtime.block_on(join::join(join)),
         Command::Run(run) => runtime.block_on(run::run(run)),
         Command::Leave(leave) => runtime.block_on(leave::leave(leave)),
+        Command::Pause { engine, containers } => runtime.block_on(engine::pause::run(&engine, &containers)),
         // They have no use for this runtime.
         Command::Mesh(_) | Command::Watchdog { .. } | Command::Hold(_) | Command::Man { .. } => Ok(()),
         Command::Version => {

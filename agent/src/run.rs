@@ -207,6 +207,7 @@ impl Daemon {
         let disks = (directory.path().to_owned(), engine.clone());
         keepers.spawn(facts::watch(facts, own_devices, mesh_address, disks, sender.clone()));
         keepers.spawn(sharing::serve(engine.clone(), directory.path().to_owned()));
+        tokio::spawn(exec::clean_up_backups(engine.clone()));
         keepers.spawn(exec::keep_uploads_tidy(directory.path().to_owned()));
         let probes = Probes::default();
         if let Some(address) = config.metrics {

@@ -505,13 +505,15 @@ impl Engine {
     /// A container, one that ended with what its log names as the cause; `None` when it is not one of ours.
     pub(super) async fn look(&self, container: &str) -> Result<Option<ContainerView>, EngineError> {
         let client = self.client().await.map_err(using)?;
-        let inspected = match client.inspect_container(container, None).await.map_err(using) {
+        let asked = std::time::SystemTime::now();
+        let mut inspected = match client.inspect_container(container, None).await.map_err(using) {
             Err(error) if error.kind == EngineErrorKind::Other => {
                 return damaged(&client, container).await.map(Some).ok_or(error);
             }
             inspected => inspected?,
         };
         let network = slot_data::network_mounts(&inspected).await;
+        self.hide_backup_pause(&mut inspected, asked);
         let mut view = view::view(inspected, OffsetDateTime::now_utc());
         if let Some(view) = &mut view {
             view.storage.network = network;

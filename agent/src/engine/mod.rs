@@ -32,6 +32,7 @@ mod lines;
 mod load;
 mod logs;
 mod networks;
+pub mod pause;
 mod places;
 mod predecessor;
 mod product;
@@ -116,6 +117,7 @@ struct Inner {
     images: Option<Images>,
     /// Containers from or to which files are being copied, once for each copy.
     copies: Mutex<Vec<String>>,
+    pauses: pause::Pauses,
 }
 
 /// What an engine's containers get of a node, and what they do not.
@@ -153,6 +155,7 @@ impl Engine {
             address: address.to_owned(),
             negotiated: Mutex::new(None),
             copies: Mutex::default(),
+            pauses: pause::Pauses::default(),
             cpu_millis: AtomicU64::new(0),
             logins,
             networks,

@@ -162,6 +162,18 @@ impl Engine {
         Ok(named(client.list_volumes(None::<ListVolumesOptions>).await.map_err(failed)?.volumes))
     }
 
+    /// The directories of all volumes.
+    ///
+    /// # Errors
+    /// The engine cannot be asked; in words.
+    pub async fn volume_mountpoints(&self) -> Result<Vec<PathBuf>, String> {
+        let failed = |error| sorted(Doing::Use, &error).message;
+        let client = self.client().await.map_err(failed)?;
+        let volumes = client.list_volumes(None::<ListVolumesOptions>).await.map_err(failed)?.volumes;
+        let local = volumes.into_iter().flatten().filter(|volume| volume.driver == "local");
+        Ok(local.map(|volume| volume.mountpoint.into()).collect())
+    }
+
     /// Looks whether the file systems are mounted that volumes lie on: else their containers would
     /// write below, on the node's own disk.
     ///
@@ -208,7 +220,7 @@ impl Engine {
         Ok(names.map(|name| name.trim_start_matches('/').to_owned()).collect())
     }
 
-    async fn running_with(&self, name: &str) -> Result<Vec<ContainerSummary>, String> {
+    pub(super) async fn running_with(&self, name: &str) -> Result<Vec<ContainerSummary>, String> {
         let failed = |error| sorted(Doing::Use, &error).message;
         let client = self.client().await.map_err(failed)?;
         let filters = HashMap::from([("volume", vec![name])]);

@@ -460,6 +460,7 @@ async fn relay_containers(
     loop {
         while ends.try_join_next().is_some() {}
         match changes.next().await {
+            Some(Ok(Told { message, .. })) if engine.is_backup_pause_event(&message) => {}
             Some(Ok(Told { message, out_of_memory, cause, ask_later })) => {
                 let Some(ended) = change(message) else { continue };
                 let out_of_memory = out_of_memory && !told_of_memory.contains(&ended.id);

@@ -27,7 +27,8 @@ use tokio::{
 
 use super::{
     Cut, ToClient,
-    restic::{Listed, Restic, only_vanished},
+    consistent::Source,
+    restic::{Listed, Restic},
     volume::{aside, is_free, sync},
 };
 use crate::engine::{Attached, Engine, Output, VerifierId, exchange};
@@ -114,11 +115,7 @@ struct Fed {
 impl Fed {
     fn new(mut process: Child) -> std::io::Result<Self> {
         let (input, id) = process.stdin.take().zip(process.id()).ok_or(std::io::ErrorKind::BrokenPipe)?;
-        // Nothing is ever written to it: it reads until the agent is gone.
-        let mut guard = Command::new("sh");
-        guard.args(["-c", r#"read -r _; kill -KILL "$0""#, &id.to_string()]);
-        guard.stdin(Stdio::piped()).stdout(input.as_fd().try_clone_to_owned()?).stderr(Stdio::null());
-        Ok(Self { guard: guard.kill_on_drop(true).spawn()?, process, input })
+        Ok(Self { guard: kill_with_agent(id, input.as_fd().try_clone_to_owned()?.into())?, process, input })
     }
 
     /// Ends the input.
@@ -126,6 +123,14 @@ impl Fed {
         let _ = self.guard.kill().await;
         self.process
     }
+}
+
+/// Starts a process that kills process `id` when the agent dies, and keeps `open` open until then.
+fn kill_with_agent(id: u32, open: Stdio) -> std::io::Result<Child> {
+    // Nothing is ever written to it: it reads until the agent is gone.
+    let mut guard = Command::new("sh");
+    guard.args(["-c", r#"read -r _; kill -KILL "$0""#, &id.to_string()]);
+    guard.stdin(Stdio::piped()).stdout(open).stderr(Stdio::null()).kill_on_drop(true).spawn()
 }
 
 /// The line that follows a hook's dump, and is no part of it. Nothing else tells a whole dump from
@@ -272,18 +277,9 @@ pub async fn work(
         }
         (Step::Backup(directory), hook) => {
             restic.unlock().await?;
-            let (to_verify, mut vanished) = (verifier.is_some(), None);
+            let to_verify = verifier.is_some();
             let mut made = match (directory, hook) {
-                (Some(directory), _) => {
-                    let held = engine.hold_for_backup(volume, directory).await?;
-                    let place = place(&held.path)?;
-                    let mut process = restic.back_up(volume, Some(place), to_verify)?;
-                    let heard = follow(process.stdout.take(), process.stderr.take(), &to).await?;
-                    // Not when all of the volume went, as by a prune.
-                    let is_there = engine.volume_directory(volume).await != Ok(None) && directory.exists();
-                    vanished = only_vanished(&heard.1, place.0).filter(|_| is_there);
-                    end(restic, process, heard, vanished.is_some(), &to).await?
-                }
+                (Some(directory), _) => back_up_files(engine, ready, directory, &to).await?,
                 (None, Some(hook)) => {
                     let process = restic.back_up(volume, None, to_verify);
                     BackedUp { dump: true, ..back_up_output(engine, restic, process, hook, &to).await? }
@@ -293,18 +289,8 @@ pub async fn work(
             if let Some(verifier) = verifier {
                 made = verify(engine, ready, verifier, made, &to).await?;
             }
-            // It may be a directory that was renamed, with all that is in it.
-            if let Some(files @ [first, ..]) = vanished.as_deref() {
-                let count = files.len();
-                tell(
-                    &to,
-                    &format!("{count} files or directories went meanwhile and are left out, such as {first}"),
-                )
-                .await?;
-            }
-            if to_verify || vanished.is_some() {
-                let marking = restic.mark(&made.snapshot, to_verify, vanished.is_some());
-                made.snapshot = patiently(&to, marking).await??;
+            if to_verify {
+                made.snapshot = patiently(&to, restic.mark(&made.snapshot, true)).await??;
             }
             if *keep > 0 {
                 remove_older(ready, &to).await?;
@@ -467,6 +453,40 @@ fn place(directory: &Path) -> Result<(&Path, &str), Cut> {
     place.ok_or_else(|| Cut::Over("the volume has no directory".into()))
 }
 
+/// Backs up a volume's files in a state that existed, or leaves no snapshot.
+async fn back_up_files(
+    engine: &Engine,
+    Ready { restic, volume, verifier, .. }: &Ready,
+    directory: &Path,
+    to: &ToClient<'_>,
+) -> Result<BackedUp, Cut> {
+    let source = patiently(to, Source::prepare(engine, volume, directory)).await??;
+    // A snapshot of live files counts as unverified until they are known to have stayed the same.
+    let is_provisional = verifier.is_some() || source.is_live();
+    let mut process = restic.back_up(volume, Some(place(source.path())?), is_provisional)?;
+    // The next agent removes the copy, and a restic that read on would leave files out.
+    let guard = process.id().map(|id| kill_with_agent(id, Stdio::null())).transpose();
+    let guard = guard.map_err(|error| Cut::Over(format!("restic cannot be supervised: {error}")))?;
+    let heard = follow(process.stdout.take(), process.stderr.take(), to).await?;
+    if let Some(mut guard) = guard {
+        let _ = guard.kill().await;
+    }
+    if let Err(why) = patiently(to, source.verify(volume)).await? {
+        let _ = process.wait().await;
+        if let Some(made) = &heard.0
+            && let Err(reason) = patiently(to, restic.forget(&made.snapshot)).await?
+        {
+            tracing::warn!(volume, reason, "an inconsistent snapshot stays, marked as unverified");
+        }
+        return Err(Cut::Over(why));
+    }
+    let mut made = end(restic, process, heard, to).await?;
+    if source.is_live() && verifier.is_none() {
+        made.snapshot = patiently(to, restic.mark(&made.snapshot, false)).await??;
+    }
+    Ok(made)
+}
+
 async fn back_up_output(
     engine: &Engine,
     restic: &Restic,
@@ -512,7 +532,7 @@ async fn back_up_output(
         Ok(fed.finish().await)
     };
     let (process, heard) = tokio::try_join!(feeding, follow(stdout, stderr, to))?;
-    end(restic, process, heard, false, to).await
+    end(restic, process, heard, to).await
 }
 
 /// Reads what a backup says to its end: what it has made, and what it complained of.
@@ -546,17 +566,15 @@ async fn follow(
     Ok((made?, complaint))
 }
 
-/// `is_excused`: it has complained only of files that are gone.
 async fn end(
     restic: &Restic,
     mut process: Child,
     heard: (Option<BackedUp>, Vec<u8>),
-    is_excused: bool,
     to: &ToClient<'_>,
 ) -> Result<BackedUp, Cut> {
     let status = process.wait().await.map_err(|error| Cut::Over(error.to_string()))?;
     match heard {
-        (Some(made), _) if status.success() || is_excused => Ok(made),
+        (Some(made), _) if status.success() => Ok(made),
         (Some(made), said) => {
             let why = restic.failure(&said);
             // Else it would be the one that is restored, and take the place of a whole one.

@@ -5,6 +5,7 @@
 //! A command begins when its client is there, and ends with whatever ends first: itself, its client, the connection to it, or the time
 //! that it has. What it left in its session is ended with it.
 
+mod consistent;
 mod data;
 mod dumps;
 mod files;
@@ -21,6 +22,7 @@ use std::{
 };
 
 use agent_core::event::Event;
+pub use consistent::clean_up_backups;
 pub use images::{DIRECTORY as UPLOADS, keep_uploads_tidy, tidy_uploads};
 use model::{
     exec::{AGENT_STOPS, Exec, Frame, MAX_IDLE, Work},

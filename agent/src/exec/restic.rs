@@ -43,7 +43,7 @@ const DUMP: &str = "dump";
 /// Marks one that is to be verified and is not yet, and one that is.
 const UNVERIFIED: &str = "unverified";
 const VERIFIED: &str = "verified";
-/// Marks one that lacks files which went while it was made.
+/// Marks one of 0.3 or earlier that lacks files which went while it was made.
 const PARTIAL: &str = "partial";
 /// What restic says while another one holds a lock that excludes its own.
 const LOCKED: &str = "already locked";
@@ -280,18 +280,29 @@ impl Restic {
         command.stdout(Stdio::piped()).spawn().map_err(missing)
     }
 
-    /// Notes that a snapshot is verified, or lacks files that went meanwhile. Returns its new id:
-    /// restic makes another snapshot of one whose tags change.
+    /// Makes a snapshot that was begun as unverified count, and notes whether it was verified.
+    /// Returns its new id: restic makes another snapshot of one whose tags change.
     ///
     /// # Errors
     /// The repository cannot be written, or the snapshot is gone.
-    pub async fn mark(&self, snapshot: &str, is_verified: bool, is_partial: bool) -> Result<String, String> {
-        let mut args = vec!["tag", snapshot];
-        args.extend(is_verified.then_some(["--remove", UNVERIFIED, "--add", VERIFIED]).into_iter().flatten());
-        args.extend(is_partial.then_some(["--add", PARTIAL]).into_iter().flatten());
+    pub async fn mark(&self, snapshot: &str, is_verified: bool) -> Result<String, String> {
+        let mut args = vec!["tag", snapshot, "--remove", UNVERIFIED];
+        args.extend(is_verified.then_some(["--add", VERIFIED]).into_iter().flatten());
         self.ask_alone(&args).await?;
-        let wanted = [is_verified.then_some(VERIFIED), is_partial.then_some(PARTIAL)];
-        marked(&self.found().await?.0, snapshot, wanted.into_iter().flatten())
+        let found = self.found().await?.0;
+        let id = marked(&found, snapshot, is_verified.then_some(VERIFIED))?;
+        match marked(&found, snapshot, [UNVERIFIED]) {
+            Ok(_) => Err(format!("the snapshot was made, but restic could not remove its tag {UNVERIFIED}")),
+            Err(_) => Ok(id),
+        }
+    }
+
+    /// Removes a snapshot from the repository.
+    ///
+    /// # Errors
+    /// The repository cannot be written, or is append-only.
+    pub async fn forget(&self, snapshot: &str) -> Result<(), String> {
+        self.ask_alone(&["forget", snapshot]).await
     }
 
     /// Has a snapshot count as one whose verification failed.
@@ -524,33 +535,6 @@ fn marked(
     Ok(found.id.clone())
 }
 
-/// The files that were removed or renamed during a backup of a directory below `parent`, if it
-/// complained of nothing else.
-pub fn only_vanished(stderr: &[u8], parent: &Path) -> Option<Vec<String>> {
-    #[derive(Deserialize)]
-    struct Complaint {
-        item: String,
-    }
-    let gone = |line: &str| {
-        let Complaint { item } = serde_json::from_str(line).ok()?;
-        // Versions tell the cause as a number, in words or not at all. What is no UTF-8 in a name
-        // is replaced, and no file has the name that comes of it.
-        let is_told =
-            [r#""Err":2}"#, r#"no such file or directory"}"#].iter().any(|cause| line.contains(cause));
-        let is_gone = || {
-            !item.contains(char::REPLACEMENT_CHARACTER)
-                && parent
-                    .join(&item)
-                    .symlink_metadata()
-                    .is_err_and(|error| error.kind() == ErrorKind::NotFound)
-        };
-        (is_told || is_gone()).then_some(item)
-    };
-    let text = String::from_utf8_lossy(stderr);
-    let complaints = text.lines().filter(|line| line.contains(r#""message_type":"error""#));
-    complaints.map(gone).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())
-}
-
 fn missing(error: std::io::Error) -> String {
     match error.kind() {
         ErrorKind::NotFound => "this node has no restic: install the package restic there".to_owned(),
@@ -596,21 +580,6 @@ mod tests {
         assert_eq!(marked(&found, "b", [VERIFIED]).unwrap(), "c1");
         assert!(marked(&found, "a", [VERIFIED]).is_err_and(|why| why.ends_with("as verified")));
         assert!(marked(&found, "b", [VERIFIED, PARTIAL]).is_err_and(|why| why.ends_with("as partial")));
-    }
-
-    #[test]
-    fn file_that_is_gone_is_not_missed_and_one_that_is_there_is() {
-        let parent = tempfile::tempdir().unwrap();
-        std::fs::write(parent.path().join("there"), "").unwrap();
-        let is_whole = |items: &[&str]| {
-            let line = |item| format!("{{\"message_type\":\"error\",\"error\":{{}},\"item\":\"{item}\"}}\n");
-            let said = items.iter().map(line).collect::<String>() + "Warning: at least one source file";
-            only_vanished(said.as_bytes(), parent.path()).is_some()
-        };
-        assert!(is_whole(&["gone", "gone/too"]));
-        assert!(!is_whole(&["gone", "there"]) && !is_whole(&[]) && !is_whole(&["a\\ufffd"]));
-        let is_back = br#"{"message_type":"error","error":{"Op":"lstat","Err":2},"item":"there"}"#;
-        assert_eq!(only_vanished(is_back, parent.path()), Some(vec!["there".into()]));
     }
 
     #[test]

@@ -6,7 +6,10 @@ mod exec;
 mod grpc;
 mod http;
 
-use std::{net::SocketAddrV4, time::Duration};
+use std::{
+    net::SocketAddrV4,
+    time::{Duration, SystemTime},
+};
 
 use agent_core::{engine::EngineCall, probes::ProbeRequest};
 use futures_util::future::try_join_all;
@@ -23,7 +26,7 @@ const ENGINE_ANSWERS: Duration = Duration::from_secs(1);
 
 /// Asks; an error says in words that the container did not answer in time, or not as the check
 /// wants. `None`: the question goes through the engine, and that does not answer, or is copying
-/// files of the container.
+/// files of the container; or a backup has paused the container meanwhile.
 pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), String>> {
     let limit = request.timeout;
     let is_held_up = || matches!(request.check, Check::Exec(_)) && engine.is_copying(&request.container);
@@ -32,8 +35,14 @@ pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), Str
         tokio::time::sleep(limit).await;
         return None;
     }
+    let began = SystemTime::now();
     let answers = (0..request.parallel).map(|_| answer(&engine, &request));
     let answers = timeout(limit, try_join_all(answers)).await;
+    if !matches!(answers, Ok(Ok(_))) && engine.was_paused_for_backup(&request.container, began) {
+        // A warm-up would ask again at once.
+        tokio::time::sleep(limit.min(ENGINE_ANSWERS)).await;
+        return None;
+    }
     // Containers serve on while their engine hangs; else all of them would fail at once.
     if matches!(request.check, Check::Exec(_)) {
         let limit = limit.max(ENGINE_ANSWERS);

@@ -12,6 +12,7 @@ mod exec;
 mod failures;
 mod images;
 mod jobs;
+mod live_backup;
 mod local_data;
 mod logs;
 mod policy;

@@ -14,7 +14,7 @@ use tests::wait;
 
 use super::{PATIENCE, Site};
 
-const PASSWORD: &str = "canary-71c0de55c1a0";
+pub const PASSWORD: &str = "canary-71c0de55c1a0";
 /// Goes on counting where the file ends, so that any lost or foreign line leaves a gap.
 const WRITER: &str =
     "cd /data; while :; do echo $(($(cat rows 2>/dev/null | wc -l) + 1)) >> rows; sleep 0.1; done";
@@ -36,7 +36,7 @@ impl Site {
     }
 
     /// A repository in a directory, and the secret that tells where.
-    fn with_repository(&self, directory: &Path) {
+    pub fn with_repository(&self, directory: &Path) {
         let repository = directory.join("repository");
         let repository = repository.to_str().expect("text");
         let variables = [("RESTIC_REPOSITORY", repository), ("RESTIC_PASSWORD", PASSWORD)];

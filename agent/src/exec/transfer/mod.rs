@@ -7,8 +7,10 @@
 //! or rewrite a changed file as a whole on both nodes, and a database has most of its data in such
 //! a file.
 //!
-//! Read in this order: this file (volumes and streams), [`wire`], [`send`], [`receive`].
+//! Read in this order: this file (volumes and streams), [`wire`], [`send`], [`receive`]. [`local`] uses
+//! the same passes for a backup.
 
+pub mod local;
 mod receive;
 mod send;
 #[cfg(test)]
@@ -48,7 +50,7 @@ pub async fn send(
     if last {
         unused?;
     }
-    carry(peer, move |socket| send::pass(&directory, (last, is_unused), socket)).await
+    carry(peer, move |socket| send::pass(&directory, (last, is_unused), socket).map(drop)).await
 }
 
 /// One pass on the other node. After the `last` one the copy becomes the volume, and data that was

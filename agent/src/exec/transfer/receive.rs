@@ -44,6 +44,7 @@ struct Receiver<'a> {
     from: &'a mut dyn Read,
     /// Files with several names, by their numbers.
     linked: Vec<PathBuf>,
+    durable: bool,
 }
 
 /// Where the copy lies for the volume with this directory.
@@ -56,7 +57,12 @@ pub fn files_of(volume: &Path) -> PathBuf {
 /// # Errors
 /// Something cannot be written, with its name; the sender breaks the rules; the socket has closed;
 /// or it is the last pass, for which services wait, and everything would have to be copied.
-pub fn pass(volume: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
+pub fn pass(volume: &Path, last: bool, socket: &UnixStream) -> Result<()> {
+    pass_with(volume, last, true, socket)
+}
+
+/// A [`pass`] that waits for the disk only if it is to be `durable`.
+pub fn pass_with(volume: &Path, last: bool, durable: bool, mut socket: &UnixStream) -> Result<()> {
     let (own, index, files) =
         (File::open(volume.join(".."))?, volume.with_file_name(INDEX), files_of(volume));
     // A pass that was given up may still be writing.
@@ -64,7 +70,9 @@ pub fn pass(volume: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
     let before = fs::read(&index).unwrap_or_default();
     ensure!(!last || !before.is_empty(), "the copy was interrupted");
     remove(&index)?;
-    own.sync_all()?;
+    if durable {
+        own.sync_all()?;
+    }
     wire::write_message(&mut socket, &before)?;
     let mut from = BufReader::new(socket);
     let is_first = !is(&files, Metadata::is_dir);
@@ -73,7 +81,7 @@ pub fn pass(volume: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
     let link = volume.join(FILES);
     remove(&link)?;
     symlink(Path::new("..").join(FILES), &link)?;
-    if let Err(error) = (Receiver { from: &mut from, linked: Vec::new() }).directory(&files, 0) {
+    if let Err(error) = (Receiver { from: &mut from, linked: Vec::new(), durable }).directory(&files, 0) {
         // A later pass keeps its copy, which may be the last one.
         if is_first
             && error.downcast_ref().is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::StorageFull)
@@ -86,7 +94,9 @@ pub fn pass(volume: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
     let new = index.with_extension("new");
     remove(&new)?;
     fs::write(&new, wire::read_message(&mut from, MAX_INDEX)?)?;
-    syncfs(&own)?;
+    if durable {
+        syncfs(&own)?;
+    }
     Ok(fs::rename(new, index)?)
 }
 
@@ -161,7 +171,7 @@ impl Receiver<'_> {
                 Item::End(attributes) => break attributes,
                 Item::Entry(..) => bail!("the other node sends a name inside of a file"),
             }
-            if written >= SYNC_EVERY {
+            if self.durable && written >= SYNC_EVERY {
                 file.sync_data()?;
                 written = 0;
             }
@@ -182,7 +192,7 @@ impl Receiver<'_> {
 
 /// # Errors
 /// The disk of a file has no room for so many bytes beside what is to stay free.
-fn has_room(file: &File, bytes: u64) -> io::Result<()> {
+pub fn has_room(file: &File, bytes: u64) -> io::Result<()> {
     let disk = fstatvfs(file)?;
     let [all, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
     // File systems that have no limit count none.
@@ -199,7 +209,7 @@ fn make_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Removes whatever is there.
-fn remove(path: &Path) -> io::Result<()> {
+pub fn remove(path: &Path) -> io::Result<()> {
     match if is(path, Metadata::is_dir) { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

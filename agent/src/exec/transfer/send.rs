@@ -83,20 +83,26 @@ struct Sender<'a> {
     linked: HashMap<(u64, u64), usize>,
     /// Blocks of all files so far.
     counted: u64,
+    /// When the pass began, by the clock of file times: seconds and nanoseconds.
+    began_exactly: (i64, i64),
+    /// An inode has changed since then.
+    saw_change: bool,
 }
 
 /// Sends what the receiver lacks of a directory. `last`: no pass follows. `is_unused`: no
-/// container has it.
+/// container has it. Returns whether nothing changed meanwhile, so that what was sent is a state
+/// that existed.
 ///
 /// # Errors
 /// Something cannot be read or is a device, with its path; files come or go although nobody should
 /// write; or the socket has closed.
-pub fn pass(directory: &Path, (last, is_unused): (bool, bool), mut socket: &UnixStream) -> Result<()> {
+pub fn pass(directory: &Path, (last, is_unused): (bool, bool), mut socket: &UnixStream) -> Result<bool> {
     let before = match &wire::read_message(&mut socket, MAX_INDEX)?[..] {
         [] => Index { seed: RandomState::new().hash_one(()), ..Index::default() },
         index => rmp_serde::from_slice(index).context("the index of the other node's copy")?,
     };
-    let (root, began) = (File::open(directory)?, clock_gettime(ClockId::RealtimeCoarse).tv_sec);
+    let (root, now) = (File::open(directory)?, clock_gettime(ClockId::RealtimeCoarse));
+    let (began, began_exactly) = (now.tv_sec, (now.tv_sec, now.tv_nsec));
     if !last {
         // A write to a mapped page changes the file's time only if that page was clean.
         syncfs(&root)?;
@@ -105,15 +111,34 @@ pub fn pass(directory: &Path, (last, is_unused): (bool, bool), mut socket: &Unix
     let index = Index { seed: before.seed, ..Index::default() };
     // A first pass has no copy to damage.
     let is_still = last || (is_unused && !before.files.is_empty());
-    let mut sender =
-        Sender { to: &mut to, before, index, began, last, is_still, linked: HashMap::new(), counted: 0 };
+    let mut sender = Sender {
+        to: &mut to,
+        before,
+        index,
+        began,
+        last,
+        is_still,
+        linked: HashMap::new(),
+        counted: 0,
+        began_exactly,
+        saw_change: false,
+    };
     sender.directory(&root, Path::new(""))?;
     let index = if last { Vec::new() } else { rmp_serde::to_vec(&sender.index)? };
+    let is_unchanged = !sender.saw_change;
     wire::write_message(&mut to, &index)?;
-    Ok(to.flush()?)
+    to.flush()?;
+    Ok(is_unchanged)
 }
 
 impl Sender<'_> {
+    /// Notes whether an inode that has been read has changed since the pass began. A time in the
+    /// future is from before the clock was set back.
+    fn note_change(&mut self, found: &Metadata) {
+        self.saw_change |= (found.ctime(), found.ctime_nsec()) >= self.began_exactly
+            && found.ctime() <= clock_gettime(ClockId::Realtime).tv_sec;
+    }
+
     fn directory(&mut self, directory: &File, path: &Path) -> Result<()> {
         ensure!(path.components().count() < MAX_DEPTH, "more than {MAX_DEPTH} directories deep");
         let changed = |found: Metadata| (found.nlink() > 0).then(|| (found.ctime(), found.ctime_nsec()));
@@ -133,7 +158,9 @@ impl Sender<'_> {
         // the end of a directory the other node would remove what was not sent.
         let is_whole = !self.is_still || (before.is_some() && before == changed(directory.metadata()?));
         ensure!(is_whole, "files were added or removed during the copy, as by docker volume prune");
-        Item::End(Attributes::of(directory)?).write(self.to)
+        let attributes = Attributes::of(directory)?;
+        self.note_change(&directory.metadata()?);
+        Item::End(attributes).write(self.to)
     }
 
     /// Sends one name; returns it opened if it is a directory, whose entries have to follow.
@@ -184,6 +211,7 @@ impl Sender<'_> {
             // and btrfs this waits for its end, as a read does on XFS. The answer does not matter.
             let _ = seek(file, SeekFrom::Data(0));
             sent.blocks = self.blocks(file, found, &sent.blocks)?;
+            self.note_change(&file.metadata()?);
             sent.size = found.size();
             sent.stamp = stamp.filter(|_| found.ctime() < self.began);
         } else if !self.last && found.ctime() > self.began - BUSY {
@@ -298,6 +326,8 @@ mod tests {
             is_still: false,
             linked: HashMap::new(),
             counted: 0,
+            began_exactly: (i64::MAX, 0),
+            saw_change: false,
         };
         sender.file(file, &file.metadata().unwrap(), Bytes::new(), Path::new("")).unwrap();
         sender.index

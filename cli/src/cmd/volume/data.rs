@@ -50,7 +50,7 @@ pub(super) async fn backup(session: &Session, client: &Client, backup: VolumeBac
     });
     if !made.dump {
         output::note(
-            "files were copied as they are: for a database that runs, --hook says which command dumps it",
+            "the snapshot has the files of one moment, as after a power cut; --hook backs up a dump instead",
         );
     }
     Ok(())
