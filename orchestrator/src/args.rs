@@ -116,15 +116,17 @@ enum Command {
     },
     /// Make a cluster of one member from a backup, in an empty data directory, when no manager is left.
     ///
-    /// It is the same cluster: nodes, users and pipelines go on with what they have. What changed after the backup is lost.
+    /// It is the same cluster: nodes, users and pipelines go on with what they have. What changed after the backup is lost;
+    /// the nodes keep their containers until `orchctl manager confirm-restore`.
     Restore {
-        /// A backup, from `orchctl backup` or of the managers' own; its passphrase is asked for, or read from standard input.
+        /// A backup, or a local snapshot in `snapshots/` of a data directory; its passphrase is asked for, or read from standard input.
         file: PathBuf,
         #[command(flatten)]
         dir: Dir,
         #[command(flatten)]
         place: Place,
-        /// The file with the private key, from `age-keygen`, where the backup is sealed to a public one.
+        /// The file with the private key, from `age-keygen`, where the backup is sealed to a public one. For a local
+        /// snapshot that was moved: the data directory of the manager that wrote it.
         #[arg(long, short, value_name = "FILE")]
         identity: Option<PathBuf>,
         /// Do not ask whether the managers of the backup are still there.

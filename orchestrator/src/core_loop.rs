@@ -217,6 +217,10 @@ impl CoreLoop {
                 let _ = answer.send(self.own_certificate(member, identity, &aliases, &csr));
                 return None;
             }
+            Input::LocalSnapshot { answer } => {
+                let _ = answer.send(self.manager.local_snapshot());
+                return None;
+            }
             Input::RunsOneVersion { answer } => {
                 let _ = answer.send(self.manager.runs_one_version());
                 return None;

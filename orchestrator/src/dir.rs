@@ -6,6 +6,7 @@
 //! DIR/ca.pem  DIR/certificate.pem
 //! DIR/key.pem         its key (0600), unless that is sealed in the keyring: see `keyring`
 //! DIR/raft/           write-ahead log and snapshots
+//! DIR/snapshots/      hourly copies of the state for `restore`: see `backup::local`
 //! DIR/manager.sock    where root on this machine is an admin without a certificate, while the manager runs
 //! DIR/peers.toml      where the other managers were last, for the day that the log cannot tell
 //! DIR/replacement.toml  while a manager that lost its log becomes another one: see `replace`

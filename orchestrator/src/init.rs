@@ -145,6 +145,7 @@ pub fn init(args: &InitArgs) -> Result<()> {
     say!("    {}\n", ca.join_token(JoinRole::Agent, agent_token).reveal());
     say!("Another manager (three or five are right) needs one too: orchctl token create --role manager");
     say!("More tokens: orchctl token create");
+    say!("Managers keep hourly snapshots in their data directories. For a backup elsewhere: orchctl backup");
     Ok(())
 }
 

@@ -149,6 +149,11 @@ pub enum Input {
         /// Where the certificate, PEM, goes.
         answer: oneshot::Sender<Result<String, ApiError>>,
     },
+    /// The manager's state, for a local snapshot.
+    LocalSnapshot {
+        /// Where the answer goes.
+        answer: oneshot::Sender<Option<manager_core::LocalSnapshot>>,
+    },
     /// Whether all managers are upgraded.
     RunsOneVersion {
         /// Where the answer goes.

@@ -157,6 +157,11 @@ pub fn find(dir: &DataDir) -> Result<Found> {
     Ok(Found::Open(KeyFile::new(path, unlock, key, identity), ring))
 }
 
+/// Whether a data directory has a keyring.
+pub fn exists(dir: &DataDir) -> bool {
+    dir.root().join(FILE).exists()
+}
+
 impl Locked {
     /// Opens it; `None`: another passphrase is right.
     pub fn unlock(&self, passphrase: &[u8]) -> Result<Option<(KeyFile, Keyring)>> {
@@ -267,6 +272,11 @@ impl KeyFile {
         Ok(())
     }
 
+    /// The key that opens the keyring, and with it the local snapshots.
+    pub fn key(&self) -> &DataKey {
+        &self.key
+    }
+
     /// How it is opened, in words.
     pub fn words(&self) -> &'static str {
         self.unlock.words()
@@ -293,7 +303,7 @@ pub fn relock(
     (former, ring): (&KeyFile, &Keyring),
     lock: Lock,
     passphrase: Option<&[u8]>,
-) -> Result<()> {
+) -> Result<KeyFile> {
     let key = former.identity(dir, ring)?;
     let file = KeyFile::make(dir, lock, passphrase)?;
     if lock == Lock::File {
@@ -313,7 +323,8 @@ pub fn relock(
             fs::remove_file(entry.path()).with_context(|| format!("cannot remove {name}"))?;
         }
     }
-    fs::File::open(dir.root())?.sync_all().context("cannot sync the data directory")
+    fs::File::open(dir.root())?.sync_all().context("cannot sync the data directory")?;
+    Ok(file)
 }
 
 impl Stretch {

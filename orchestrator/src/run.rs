@@ -120,6 +120,8 @@ pub async fn run(root: &Path) -> Result<()> {
     })?;
     let peers = Peers::new(client_tls.clone(), own.clone(), tokio::runtime::Handle::current());
     let execs = Execs { streams: Streams::default(), ended: ended_execs };
+    let key_file = Arc::new(key_file);
+    let snapshots = tokio::spawn(crate::backup::local::run(dir.clone(), key_file.clone(), own.clone()));
     let parts = Parts {
         manager,
         storage,
@@ -127,7 +129,7 @@ pub async fn run(root: &Path) -> Result<()> {
         inputs: (inputs.clone(), queues),
         cut: cutter(incoming.connections()),
         sockets: tokio::runtime::Handle::current(),
-        key_file: Arc::new(key_file),
+        key_file,
         execs: execs.clone(),
         origin,
     };
@@ -181,6 +183,7 @@ pub async fn run(root: &Path) -> Result<()> {
     rejections.abort();
     memory.abort();
     way_back.abort();
+    snapshots.abort();
     stop.cancel();
     let server = async { tokio::join!(server, local) };
     if tokio::time::timeout(DRAIN, server).await.is_err() {

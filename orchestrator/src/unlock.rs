@@ -108,7 +108,13 @@ pub async fn relock(root: &Path, lock: Lock) -> Result<()> {
     let (log, _) = storage::open(&dir.raft(), false, entropy::number()?).context("stop the manager first")?;
     let (file, ring) = open(&dir)?;
     let passphrase = (lock == Lock::Passphrase).then(new_passphrase).transpose()?;
-    keyring::relock(&dir, (&file, &ring), lock, passphrase.as_ref().map(|passphrase| passphrase.as_slice()))?;
+    let new = keyring::relock(
+        &dir,
+        (&file, &ring),
+        lock,
+        passphrase.as_ref().map(|passphrase| passphrase.as_slice()),
+    )?;
+    crate::backup::local::change_key(&dir, file.key(), new.key())?;
     drop(log);
     match lock {
         Lock::Passphrase => {

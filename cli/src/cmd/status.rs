@@ -58,6 +58,7 @@ fn text(status: &ClusterStatus, now: ClusterTime) -> String {
         format!("services  {}", status.services),
         format!("tasks     {} of {} running", status.tasks_running.0, status.tasks_running.1),
     ];
+    lines.extend(without_backup(&status.volumes_without_backup));
     lines.push(format!("\n{}", rows::members(&status.members, now)));
     lines.push(String::new());
     if status.waiting.is_empty() {
@@ -70,6 +71,15 @@ fn text(status: &ClusterStatus, now: ClusterTime) -> String {
         lines.push(table.to_string());
     }
     lines.join("\n")
+}
+
+fn without_backup(volumes: &[String]) -> Option<String> {
+    const SHOWN: usize = 10;
+    let more = volumes.len().saturating_sub(SHOWN);
+    let names = volumes[..volumes.len() - more].join(", ");
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    (!volumes.is_empty())
+        .then(|| format!("volumes   no backup of {names}{more}: orchctl volume set NAME --backup SCHEDULE"))
 }
 
 fn leader(status: &ClusterStatus) -> String {

@@ -204,6 +204,7 @@ pub fn source(label: &str, why: Option<&str>) -> LogSource {
 /// A cluster of one node with nothing to tell.
 pub fn status() -> ClusterStatus {
     ClusterStatus {
+        volumes_without_backup: Vec::new(),
         cluster: ClusterId(1),
         settings: Default::default(),
         answered_by: MemberId(1),

@@ -125,7 +125,7 @@ pub fn check(to: &SealTo) -> Result<(), SealError> {
 /// # Errors
 /// Who is to open it is not valid, or `output` fails.
 pub fn seal(
-    (view, keyring, state): (&BackupView, &Keyring, &[u8]),
+    contents: (&BackupView, &Keyring, &[u8]),
     to: &SealTo,
     output: impl Write,
 ) -> Result<(), SealError> {
@@ -133,6 +133,19 @@ pub fn seal(
     let recipients = recipients.iter().map(|recipient| recipient.as_ref());
     let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
     let mut output = encryptor.wrap_output(output)?;
+    write_contents(contents, &mut output)?;
+    output.finish()?.flush()?;
+    Ok(())
+}
+
+/// Writes the contents of a backup in clear, for a caller that encrypts them in another way.
+///
+/// # Errors
+/// `output` fails.
+pub fn write_contents(
+    (view, keyring, state): (&BackupView, &Keyring, &[u8]),
+    mut output: impl Write,
+) -> io::Result<()> {
     output.write_all(MAGIC)?;
     output.write_all(&FORMAT.to_le_bytes())?;
     let keys: Vec<(KeyId, Clear)> =
@@ -142,9 +155,7 @@ pub fn seal(
         output.write_all(&length.to_le_bytes())?;
         output.write_all(&part)?;
     }
-    output.write_all(state)?;
-    output.finish()?.flush()?;
-    Ok(())
+    output.write_all(state)
 }
 
 /// Whether a passphrase opens a file, judged by its beginning.
@@ -177,11 +188,19 @@ pub fn open(input: impl Read, with: &Opener) -> Result<Backup, OpenError> {
         }
     };
     let opened = decryptor.decrypt(identities.iter().map(|identity| identity.as_ref()));
-    let mut input = opened.map_err(|error| match error {
+    let input = opened.map_err(|error| match error {
         DecryptError::Io(error) => damage(error),
         DecryptError::InvalidHeader | DecryptError::UnknownFormat => OpenError::NoBackup,
         _ => wrong,
     })?;
+    read_contents(input)
+}
+
+/// Reads what [`write_contents`] wrote.
+///
+/// # Errors
+/// It is no backup, is damaged, or has a newer format.
+pub fn read_contents(mut input: impl Read) -> Result<Backup, OpenError> {
     let mut magic = [0; MAGIC.len()];
     input.read_exact(&mut magic).map_err(damage)?;
     if magic != *MAGIC {

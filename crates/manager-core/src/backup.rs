@@ -38,6 +38,17 @@ pub struct Backup {
     pub state: Box<Store>,
 }
 
+/// A manager's own state, for a snapshot in its data directory.
+#[derive(Debug, Clone)]
+pub struct LocalSnapshot {
+    /// A summary of the state.
+    pub view: BackupView,
+    /// The data keys.
+    pub keyring: Keyring,
+    /// The state.
+    pub state: Box<Store>,
+}
+
 /// The backups that managers write by themselves, as the shell of this one tells.
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
@@ -92,8 +103,23 @@ impl Manager {
         if let Err(error) = self.authorize(identity, &request) {
             return self.reply(handle, Err(error));
         }
-        let (Request::Backup(to), Some(cluster)) = (request, self.store.cluster()) else { return };
-        let store = &self.store;
+        let (Request::Backup(to), Some(LocalSnapshot { view, keyring, state })) = (request, self.capture())
+        else {
+            return;
+        };
+        self.queries.close(handle);
+        self.act(Action::Backup(Box::new(Backup { handle, to, view, keyring, state })));
+    }
+
+    /// The state as this manager has applied it, in constant time. `None` while it replays its log,
+    /// or lacks the state or a data key.
+    pub fn local_snapshot(&self) -> Option<LocalSnapshot> {
+        let is_ready = self.node.applied() >= self.node.committed() && self.missing_key_in_use().is_none();
+        is_ready.then(|| self.capture()).flatten()
+    }
+
+    fn capture(&self) -> Option<LocalSnapshot> {
+        let (store, cluster) = (&self.store, self.store.cluster()?);
         let view = BackupView {
             cluster: cluster.id,
             version: self.config.version.clone(),
@@ -110,9 +136,7 @@ impl Manager {
                 users: store.users().len(),
             },
         };
-        let (keyring, state) = (self.keys.ring().clone(), Box::new(store.clone()));
-        self.queries.close(handle);
-        self.act(Action::Backup(Box::new(Backup { handle, to, view, keyring, state })));
+        Some(LocalSnapshot { view, keyring: self.keys.ring().clone(), state: Box::new(store.clone()) })
     }
 
     /// What became of the backup that was due; the beginning of a trouble is kept.

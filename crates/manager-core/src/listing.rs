@@ -26,6 +26,7 @@ use crate::{
     Action, Manager,
     hidden::{explained_to, shown_to},
     policies::{against_policies, policy_check, policy_waiting},
+    unprotected::{explain_missing_backups, volumes_without_backup},
     views::to_u32,
 };
 
@@ -85,7 +86,7 @@ impl Manager {
             Request::Explain(reference) => Question::Explain {
                 reference: reference.clone(),
                 failed: self.failed_requests(reference),
-                stalled: self.stalled(),
+                stalled: self.stalled().or_else(|| self.restore_notice()),
             },
             _ => return None,
         })
@@ -143,6 +144,7 @@ impl Listing {
                 status.waiting.splice(..0, control::waiting(store));
                 status.waiting.extend(policy_waiting(store, self.last_entry));
                 status.waiting.extend_from_slice(unanswered);
+                status.volumes_without_backup = volumes_without_backup(store);
                 Response::Status(status)
             }
             Question::Explain { reference, failed, stalled } => {
@@ -154,6 +156,7 @@ impl Listing {
                     sentences.extend(against_policies(store, self.last_entry).filter(is_it).map(|it| it.why));
                 }
                 sentences.extend_from_slice(failed);
+                sentences.extend(explain_missing_backups(store, reference));
                 explained_to(store, &self.identity, reference, &mut sentences);
                 Response::Explanation(sentences)
             }

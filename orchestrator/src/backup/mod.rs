@@ -1,5 +1,7 @@
-//! Seals backups and hands them out; [`schedule`] writes those that come by themselves.
+//! Seals backups and hands them out; [`schedule`] writes those that come by themselves, and [`local`]
+//! each manager's own snapshots.
 
+pub mod local;
 pub mod schedule;
 
 use std::{

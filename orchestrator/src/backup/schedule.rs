@@ -223,7 +223,7 @@ fn prefix(cluster: ClusterId) -> String {
 
 /// `2026-12-24T080000Z`, which sorts by time. `scp` and `rsync` take a name with a colon for a
 /// host's.
-fn time_text(made: u64) -> String {
+pub(super) fn time_text(made: u64) -> String {
     declaration::units::time_text(model::time::ClusterTime(made * 1_000_000)).replace(':', "")
 }
 
@@ -240,7 +240,7 @@ fn list(directory: &Path, cluster: ClusterId) -> Result<Vec<(u64, PathBuf)>> {
 }
 
 /// The files whose names have a time between these texts.
-fn dated(directory: &Path, before: &str, after: &str) -> Result<Vec<(u64, PathBuf)>> {
+pub(super) fn dated(directory: &Path, before: &str, after: &str) -> Result<Vec<(u64, PathBuf)>> {
     let entries = fs::read_dir(directory).with_context(|| format!("cannot read {}", directory.display()))?;
     let made = |path: &Path| time_of(path.file_name()?.to_str()?.strip_prefix(before)?.strip_suffix(after)?);
     Ok(entries.flatten().filter_map(|entry| Some((made(&entry.path())?, entry.path()))).collect())

@@ -87,6 +87,9 @@ fn backup_is_refused_where_it_would_do_harm_and_else_makes_the_same_cluster_agai
     cluster.ask("an answer", PATIENCE, || cluster.ctl().ok(&["status"]).ok()).expect("it serves");
     let services = cluster.ctl().ok(&["service", "ls"]).expect("a list");
     assert!(services.contains("precious"), "{services}");
+    let check = cluster.ctl().say(&["check"]);
+    assert!(check.code == 2 && check.out.contains("orchctl manager confirm-restore"), "{check:?}");
+    cluster.ctl().ok(&["manager", "confirm-restore"]).expect("confirmed");
     let again = cluster.ctl().say_to(&["secret", "update", "db", "-"], "canary-1");
     let secret = cluster.ctl().json(&["secret", "inspect", "db"]).expect("it is there");
     let versions = secret["versions"].as_array().map(Vec::len);
@@ -168,4 +171,44 @@ fn leader_writes_backups_by_itself_and_says_when_it_cannot() {
     restart();
     status("keeps old backups: cannot remove");
     assert_eq!([older, old].map(|path| fs::exists(path).expect("known")), [false, true]);
+}
+
+#[test]
+fn manager_without_configuration_keeps_a_snapshot_that_restores_also_after_its_lock_was_changed() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, manager) = (cluster.ctl(), cluster.manager(0));
+    let mount = ["--mount", "type=volume,src=rows,dst=/data", "orch/mimic:1"];
+    let create = ["service", "create", "--name", "precious", "--replicas", "0", "--detach"];
+    ctl.ok(&[&create[..], &mount].concat()).expect("created");
+    assert!(ctl.ok(&["status"]).expect("a status").contains("no backup of rows"));
+    assert!(ctl.ok(&["why", "precious"]).expect("sentences").contains("volume rows has no backup"));
+    assert_eq!(ctl.say(&["check"]).code, 0);
+
+    let snapshot_in = |dir: &Path| {
+        let mut files = fs::read_dir(dir.join("snapshots")).ok()?.flatten().map(|entry| entry.path());
+        files.find(|path| path.extension().is_some_and(|extension| extension == "snapshot"))
+    };
+    let snapshot = || cluster.ask("a snapshot", PATIENCE, || snapshot_in(manager.dir())).expect("written");
+    // Without the one of the first start, another one is due at the next.
+    let first = snapshot();
+    manager.stop().expect("stopped");
+    fs::remove_file(first).expect("removed");
+    manager.start().expect("started");
+    let bytes = fs::read(snapshot()).expect("readable");
+    assert!(!bytes.windows(8).any(|part| part == b"precious"), "it is encrypted");
+    manager.stop().expect("stopped");
+    let locked = manager.call(&["lock", "--key-file"]).expect("it ends");
+    assert_eq!(locked.code, 0, "{locked:?}");
+
+    let (old, alone) = (cluster.dir().join("old"), cluster.dir().join("alone.snapshot"));
+    fs::rename(manager.dir(), &old).expect("renamed");
+    let file = snapshot_in(&old).expect("kept");
+    fs::copy(&file, &alone).expect("copied");
+    let refused = restore(&cluster, &alone, manager.dir(), "", &[]);
+    assert!(refused.code != 0 && refused.err.contains("--identity"), "{refused:?}");
+    let said = restore(&cluster, &file, manager.dir(), "", &[]);
+    assert!(said.code == 0 && said.out.contains("orchctl manager confirm-restore"), "{said:?}");
+    manager.start().expect("started");
+    let services = cluster.ask("an answer", PATIENCE, || ctl.ok(&["service", "ls"]).ok()).expect("it serves");
+    assert!(services.contains("precious"), "{services}");
 }

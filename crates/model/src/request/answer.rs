@@ -67,12 +67,14 @@ pub struct Waiting {
     pub why: String,
     /// Since when.
     pub since: ClusterTime,
-    /// A manager's disk keeps all changes from being made.
+    /// A manager's disk or a pending restore keeps all changes from being made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stops_changes: bool,
 }
 
 impl Waiting {
+    /// `what` of a pending restore and of each of its differences.
+    pub const RESTORE: &str = "restore";
     /// Begins `what` of a rollout; the name of its service follows.
     pub const ROLLOUT_OF: &str = "rollout of ";
     /// Stands in `why` of a node while another machine claims to be it.
@@ -139,6 +141,9 @@ pub struct ClusterStatus {
     pub tasks_running: (u32, u32),
     /// What waits.
     pub waiting: Vec<Waiting>,
+    /// Volumes that are written to and were never backed up. No problem by itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes_without_backup: Vec<String>,
 }
 
 /// A service with the tasks that matter to its reader.
