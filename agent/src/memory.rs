@@ -8,7 +8,10 @@ use agent_core::{
 };
 use anyhow::{Context, Result};
 use ledger::{Batch, Ledger, LedgerError, Table};
-use model::session::{Assignment, Fence, ManagerAddress};
+use model::{
+    restore::Checkpoint,
+    session::{Assignment, Fence, ManagerAddress},
+};
 use tokio::sync::mpsc::Sender;
 
 /// Number 0: the fence.
@@ -19,6 +22,10 @@ const MANAGERS: Table = Table(2);
 const ASSIGNMENTS: Table = Table(3);
 /// By task.
 const RECORDS: Table = Table(4);
+/// Number 0: the checkpoint's position.
+const POSITION: Table = Table(5);
+/// Number 0: the checkpoint's credential list.
+const CREDENTIALS: Table = Table(6);
 
 /// Writes in the background, in order. Dropping it ends the writer once everything is written.
 #[derive(Debug)]
@@ -38,6 +45,10 @@ pub fn open(directory: &Path) -> Result<(Ledger, Stored)> {
     let ledger = opened.ledger;
     let stored = Stored {
         fence: read::<Fence>(&ledger, FENCE)?.pop(),
+        checkpoint: Checkpoint {
+            position: read(&ledger, POSITION)?.pop().unwrap_or_default(),
+            credentials: read(&ledger, CREDENTIALS)?.pop().unwrap_or_default(),
+        },
         managers: read::<Vec<ManagerAddress>>(&ledger, MANAGERS)?.pop().unwrap_or_default(),
         assignments: read::<Assignment>(&ledger, ASSIGNMENTS)?,
         records: ledger
@@ -113,6 +124,12 @@ fn write_all(
 fn add(batch: &mut Batch, write: StoreWrite) {
     if let Some(fence) = write.fence {
         put(batch, FENCE, 0, &fence);
+    }
+    for (table, part) in [(POSITION, write.checkpoint.position), (CREDENTIALS, write.checkpoint.credentials)]
+    {
+        if !part.is_empty() {
+            put(batch, table, 0, &part);
+        }
     }
     if let Some(managers) = write.managers {
         put(batch, MANAGERS, 0, &managers);

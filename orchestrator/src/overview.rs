@@ -268,6 +268,7 @@ impl Seen {
             (_, Some(row)) if row.healthy < row.wanted => Level::Degraded,
             ("node", _) if self.is_down(name, NodeClass::Server) => Level::Degraded,
             ("manager", _) => Level::Degraded,
+            ("cluster", _) if name == Waiting::RESTORE => Level::Degraded,
             _ => Level::Waits,
         }
     }

@@ -10,6 +10,7 @@ use model::{
     cluster::Cluster,
     id::MemberId,
     identity::{CertName, Identity},
+    restore::CONFIRM_COMMAND,
     time::WallTime,
 };
 use pki::{ClusterCa, KeyAndCsr, PrivateKey, Subject};
@@ -83,10 +84,21 @@ pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
     say!("The old log is kept in {}. Start it:\n", kept.display());
     say!("    orch-manager run --dir {}\n", root.display());
     recovery.held.iter().for_each(|held| say!("note: {held}"));
+    say_next_step(cluster);
     say!(
         "Then join new managers (`orchctl token create --role manager`); never start the old ones again with their data."
     );
     Ok(())
+}
+
+/// Names the command that a restored or recovered manager waits for.
+pub fn say_next_step(cluster: &Cluster) {
+    if cluster.pending_restore.is_some() {
+        say!(
+            "The manager starts, stops and removes nothing on nodes until you confirm. Review the differences \
+             in `orchctl status`, then run `{CONFIRM_COMMAND}`."
+        );
+    }
 }
 
 /// Brings back the old log, if a recovery was cut off when there was none.

@@ -19,11 +19,12 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::{
+    backup::local,
     config::set_listen,
     dir::{DataDir, Identity, Pems},
     entropy,
     keyring::{self, Found},
-    recover::certify,
+    recover::{certify, say_next_step},
     shared::now,
     storage, unlock,
 };
@@ -120,7 +121,7 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         "note: a backup has neither manager.toml ([backup], aliases) nor what `orch-manager lock` has set: \
          bring them back before the start."
     );
-    say!("note: replicas that were moved or replaced after the backup stop at the start, and begin anew.");
+    say_next_step(cluster);
     if let Some(own) = recovery.state.member(member).filter(|own| own.name != args.name) {
         say!("note: it is listed as {}: a restored manager is named by its address.", own.name);
     }
@@ -138,8 +139,8 @@ fn is_empty(root: &Path) -> Result<()> {
     let shown = root.display();
     ensure!(
         data_in(root).is_empty(),
-        "{shown} is not empty: a backup is restored into an empty directory (--dir). Empty it first if a \
-         restore was cut off there"
+        "{shown} is not empty: a backup is restored into an empty directory (--dir). Rename it, which keeps its \
+         local snapshots and their key, or empty it if a restore was cut off there"
     );
     Ok(())
 }
@@ -151,6 +152,10 @@ fn data_in(root: &Path) -> Vec<PathBuf> {
 }
 
 fn open(path: &Path, identity: Option<&Path>) -> Result<Backup> {
+    if local::is_snapshot(path) {
+        let (keys, _) = unlock::open(&local::data_dir_of(path, identity)?)?;
+        return local::open(path, &keys);
+    }
     let read = || fs::File::open(path).with_context(|| format!("cannot open {}", path.display()));
     let buffered = || read().map(std::io::BufReader::new);
     let opener = match identity {

@@ -56,7 +56,7 @@ fn fuzz_objects() {
         encode(&ApiError::new(ErrorCode::Conflict, "no")),
         encode(&Request::GetService("web".into())),
         encode(&AgentMessage::NeedFullSet),
-        encode(&ManagerMessage::HeartbeatAck { number: 3 }),
+        encode(&ManagerMessage::HeartbeatAck { number: 3, checkpoint: Default::default() }),
         encode(&LogFrame::End(None)),
     ];
     let samples = samples.iter().map(|bytes| bytes.to_vec());

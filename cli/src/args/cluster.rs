@@ -184,6 +184,12 @@ pub enum ManagerCommand {
         /// Its name, or the beginning of its fingerprint
         manager: String,
     },
+    /// Apply a restored state to the nodes; `orchctl status` lists what that changes
+    ConfirmRestore {
+        /// Keep all users and tokens although no node has reported which were revoked since
+        #[arg(long)]
+        keep_credentials: bool,
+    },
     /// Take a manager out of the group for good
     #[command(visible_alias = "rm")]
     Remove {

@@ -59,6 +59,10 @@ pub async fn run(session: &Session, command: ManagerCommand) -> Result<Code, Fai
                 }
             });
         }
+        ManagerCommand::ConfirmRestore { keep_credentials } => {
+            client.change(Request::ConfirmRestore { keep_credentials }).await?;
+            session.print(&true, || "restore confirmed; the managers apply their state to the nodes".into());
+        }
         ManagerCommand::Pending(flags) => {
             let views = pending(&client).await?;
             let name = |view: &JoinerView| view.name.clone();

@@ -8,6 +8,7 @@ use std::{
 use model::{
     id::{ClusterId, NodeId, TaskId},
     node::Facts,
+    restore::Checkpoint,
     session::{AgentMessage, Fence},
     task::Observed,
     time::Instant,
@@ -91,6 +92,7 @@ pub struct Agent {
     pub(crate) engine: EngineHealth,
     pub(crate) session: Session,
     pub(crate) assignments: Assignments,
+    pub(crate) checkpoint: Checkpoint,
     pub(crate) tasks: BTreeMap<TaskId, Task>,
     /// Containers with our labels of tasks that nobody told us of: left alone until a manager has said what is wanted.
     pub(crate) unknown_containers: BTreeMap<String, Labels>,
@@ -150,6 +152,7 @@ impl Agent {
             engine: EngineHealth::new(config.engine_patience),
             session: Session::new(stored.managers, config.managers, session_rng, now),
             assignments: Assignments::new(config.cluster, config.node, stored.fence, stored.assignments),
+            checkpoint: stored.checkpoint,
             dirty: tasks.keys().copied().collect(),
             tasks,
             unknown_containers: BTreeMap::new(),

@@ -207,6 +207,7 @@ mod tests {
             hash,
             part: 0,
             more: false,
+            checkpoint: Default::default(),
         }
     }
 

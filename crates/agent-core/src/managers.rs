@@ -4,6 +4,7 @@ use model::{
     container::Mount,
     id::TaskId,
     registry::DefaultRegistry,
+    restore::{Checkpoint, RunningTask},
     session::{AgentMessage, Assignment, AssignmentSet, Fence, ManagerMessage, PROTOCOL, TaskReport},
     task::{DesiredState, Observed, TaskState},
     time::Instant,
@@ -38,8 +39,30 @@ impl Agent {
             reports,
             run: self.run,
             writers: self.writers(),
+            checkpoint: Box::new(self.checkpoint.clone()),
+            running: self.running_tasks(),
         };
         self.actions.push_back(Action::Send { connection, message: Box::new(hello) });
+    }
+
+    fn running_tasks(&self) -> Vec<RunningTask> {
+        let live = self.tasks.values().filter(|task| !task.leaving && !task.observed.state.is_terminal());
+        let assigned =
+            live.filter_map(|task| task.assignment.as_ref()).filter(|it| it.desired.has_container());
+        let describe = |assignment: &Assignment| RunningTask {
+            task: assignment.task,
+            service: assignment.service_name.clone(),
+            release: assignment.template,
+            image: assignment.container.image.clone(),
+        };
+        assigned.map(describe).collect()
+    }
+
+    fn keep_checkpoint(&mut self, checkpoint: &Checkpoint) {
+        if self.session.open().is_some() {
+            self.checkpoint.merge(checkpoint);
+            self.pending.checkpoint.merge(checkpoint);
+        }
     }
 
     fn writers(&self) -> Vec<(TaskId, String)> {
@@ -109,7 +132,7 @@ impl Agent {
                 }
             }
             ManagerMessage::Ping => self.tell(AgentMessage::Pong),
-            ManagerMessage::HeartbeatAck { .. } => {}
+            ManagerMessage::HeartbeatAck { checkpoint, .. } => self.keep_checkpoint(&checkpoint),
             ManagerMessage::LeasesRenewed { number } => self.leases_renewed(number),
             ManagerMessage::Assign(set) => self.assign(set, now),
             ManagerMessage::Routes(change) => self.route(*change),
@@ -194,6 +217,7 @@ impl Agent {
     }
 
     fn assign(&mut self, set: AssignmentSet, now: Instant) {
+        self.keep_checkpoint(&set.checkpoint);
         match self.assignments.apply(set) {
             Outcome::Applied(difference) => self.take(difference, now),
             Outcome::NeedFullSet => self.tell(AgentMessage::NeedFullSet),

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{id::TaskId, session::Assignment};
+use model::{id::TaskId, restore::Checkpoint, session::Assignment};
 
 /// Writes that are collected during one input, and gates that wait for earlier ones.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     pub fence: bool,
+    /// A new position alone causes no write: it changes with every event of the cluster.
+    pub checkpoint: Checkpoint,
     pub managers: bool,
     pub assignments: BTreeMap<TaskId, Assignment>,
     pub removed: BTreeSet<TaskId>,
@@ -40,6 +42,7 @@ impl Pending {
     /// Whether anything was collected.
     pub(crate) fn is_empty(&self) -> bool {
         !self.fence
+            && self.checkpoint.credentials.is_empty()
             && !self.managers
             && self.assignments.is_empty()
             && self.removed.is_empty()

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use mesh::control::MeshConfig;
 use model::{
     id::TaskId,
+    restore::Checkpoint,
     session::{Assignment, Fence, ManagerAddress},
     task::Observed,
 };
@@ -15,6 +16,8 @@ use serde::{Deserialize, Serialize};
 pub struct Stored {
     /// The highest fence ever accepted; `None` in a new or lost ledger.
     pub fence: Option<Fence>,
+    /// Evidence of the newest state of the managers that this node has seen.
+    pub checkpoint: Checkpoint,
     /// The managers as last heard.
     pub managers: Vec<ManagerAddress>,
     /// The desired set.
@@ -59,6 +62,8 @@ pub struct TaskRecord {
 pub struct StoreWrite {
     /// The new fence.
     pub fence: Option<Fence>,
+    /// The parts of the checkpoint that have changed.
+    pub checkpoint: Checkpoint,
     /// The managers.
     pub managers: Option<Vec<ManagerAddress>>,
     /// Assignments that are new or changed.

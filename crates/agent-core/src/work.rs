@@ -507,6 +507,7 @@ impl Agent {
                 .then(|| self.assignments.fence())
                 .flatten()
                 .filter(|_| !planted::is(Bug::FenceNotStored)),
+            checkpoint: std::mem::take(&mut self.pending.checkpoint),
             managers: std::mem::take(&mut self.pending.managers).then(|| self.session.managers().to_vec()),
             assignments: std::mem::take(&mut self.pending.assignments).into_values().collect(),
             removed: std::mem::take(&mut self.pending.removed).into_iter().collect(),

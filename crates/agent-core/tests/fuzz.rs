@@ -44,7 +44,7 @@ fn fuzz_manager_messages() {
             managers: vec![ManagerAddress { id: model::id::MemberId(2), address: "m2:1".into() }],
         },
         ManagerMessage::Redirect { leader: None, managers: Vec::new() },
-        ManagerMessage::HeartbeatAck { number: 7 },
+        ManagerMessage::HeartbeatAck { number: 7, checkpoint: Default::default() },
         ManagerMessage::Managers(vec![ManagerAddress { id: model::id::MemberId(3), address: "m3:1".into() }]),
         ManagerMessage::Assign(world.whole_set()),
     ];

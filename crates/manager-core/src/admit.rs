@@ -353,6 +353,9 @@ impl Manager {
                 self.update_item(kind, name, &value, same, except)?
             }
             Request::RemoveItem { kind, name } => self.remove_item(kind, name)?,
+            Request::ConfirmRestore { keep_credentials } => {
+                self.confirm_restore(identity, keep_credentials)?
+            }
             Request::RotateKey => return Ok(Work::RotateKey),
             Request::Backup(to) => return Ok(Work::Backup(to)),
             Request::NoteRefusal { who, source, reason } => {

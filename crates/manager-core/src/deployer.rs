@@ -86,6 +86,7 @@ fn need(request: &Request) -> Need<'_> {
         }
         Request::GetAuthority => Need::Never("see the authority"),
         Request::NoteRefusal { .. } => Need::Never("say who was refused"),
+        Request::ConfirmRestore { .. } => Need::Never("confirm a restore"),
         Request::Backup(_) => Need::Never("back up the managers' state"),
         Request::NoteExec(_) => Need::Never("say how a command ended"),
         Request::ListJoiners => Need::Never("list managers"),

@@ -155,7 +155,9 @@ impl Manager {
         let base = (has_it || !whole).then_some(open.fence.sequence);
         (open.whole, open.offered) = (false, None);
         open.fence.sequence += 1;
-        let set = AssignmentSet { fence: open.fence, base, upsert, remove, hash, part: 0, more: false };
+        let fence = open.fence;
+        let checkpoint = self.next_checkpoint(connection);
+        let set = AssignmentSet { fence, base, upsert, remove, hash, part: 0, more: false, checkpoint };
         self.send_set(connection, set);
     }
 

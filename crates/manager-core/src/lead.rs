@@ -33,6 +33,7 @@ use crate::{
     proposal::Purpose,
     pulls::Pulls,
     registries::Registries,
+    restore_guard::RestoreGuard,
     routes::Routes,
     seen::OutlierStats,
     traffic::Counters,
@@ -46,6 +47,7 @@ pub(crate) struct Lead {
     pub(crate) began: Instant,
     /// A node has come that has had no session since a restore or recovery.
     pub(crate) is_recovered: bool,
+    pub(crate) restore: RestoreGuard,
     pub(crate) control: Control,
     pub(crate) liveness: Liveness,
     pub(crate) dirty: Dirty,
@@ -100,6 +102,7 @@ impl Lead {
                 self.dirty.mark_node(*id);
                 if store.node(*id).is_none() {
                     self.outliers.forget_node(*id);
+                    self.restore.issuer.invalidate();
                 }
             }
             Change::Service(id) => {
@@ -110,7 +113,10 @@ impl Lead {
                     of != id || service.is_some_and(|service| service.template_of(*template).is_some())
                 });
             }
-            Change::Cluster => self.registries.declared_anew(&store.default_registry()),
+            Change::Cluster => {
+                self.registries.declared_anew(&store.default_registry());
+                self.restore.issuer.invalidate();
+            }
             Change::Member(_) | Change::Token(_) | Change::Network(_) | Change::Cron(_) | Change::Items => {}
         }
     }
@@ -124,19 +130,22 @@ impl Lead {
 
     /// When something falls due. While the disk is full nothing is decided, and so nobody is woken for it: the room that
     /// comes back is an event.
-    pub(crate) fn next_deadline(&self, space: SpaceState) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self, space: SpaceState, is_restore_pending: bool) -> Option<Instant> {
         let decide = self.decide_at.filter(|_| !self.deciding && space != SpaceState::Exhausted);
-        let mine = [
+        let changes = [
             decide,
+            self.volume_plans.next_deadline(),
+            self.volume_moves.next_deadline(),
+            self.certificates.next_deadline(),
+        ];
+        let mine = [
+            changes.into_iter().flatten().min().filter(|_| !is_restore_pending),
             self.liveness.next_deadline(),
             self.pins.next_deadline(),
             self.registries.next_deadline(),
             self.logins.next_deadline(),
             self.pulls.next_deadline(),
             self.externals.next_deadline(),
-            self.volume_plans.next_deadline(),
-            self.volume_moves.next_deadline(),
-            self.certificates.next_deadline(),
             Some(self.membership_at),
         ];
         mine.into_iter().flatten().min()
@@ -177,6 +186,7 @@ impl Manager {
             term: self.node.term(),
             began: self.now.mono,
             is_recovered: false,
+            restore: RestoreGuard::default(),
             control: Control::with_fetches().began(self.stamps.peek(self.now), self.store.time()),
             liveness,
             dirty: Dirty::default(),
@@ -253,19 +263,30 @@ impl Manager {
         self.expire_pins();
         self.pin_as_admitted();
         self.look_at_externals();
-        self.move_volumes();
-        self.follow_loads();
-        self.back_up_volumes();
-        self.order_certificates();
-        self.decide();
+        let is_restore_pending = self.is_restore_pending();
+        if is_restore_pending {
+            self.record_detected_restore();
+        } else {
+            self.move_volumes();
+            self.follow_loads();
+            self.back_up_volumes();
+            self.order_certificates();
+            self.decide();
+        }
         self.move_membership();
         self.move_keys();
         self.next_issue();
         self.note_refusals();
         self.begin_read_round();
-        self.confirm_leases();
         self.tell_managers();
         self.grant_pulls();
+        let Some(lead) = &mut self.lead else { return };
+        lead.restore.is_resuming = is_restore_pending || (lead.restore.is_resuming && lead.deciding);
+        // A lease would let a node that missed a failover start its replica on the old copy.
+        if lead.restore.is_resuming {
+            return;
+        }
+        self.confirm_leases();
         self.dispatch_fetches();
         // Routes first: assignments name their networks, and a node that was away may still know a
         // removed one by such a name.
@@ -343,7 +364,7 @@ impl Manager {
 
     pub(crate) fn on_decided(&mut self, command: &Command, rejected: &[(usize, Rejection)]) {
         let Some(lead) = &mut self.lead else { return };
-        (lead.deciding, lead.stale) = (false, true);
+        (lead.deciding, lead.stale, lead.restore.is_resuming) = (false, true, false);
         let Command::Decide(decisions) = command else { return };
         if rejected.len() == decisions.len() {
             // Nothing moved: the same look would give the same batch at once.

@@ -14,7 +14,7 @@
 //! `release`, `users`, `logins`, `proposal`, `issue`), of an agent (`session`, `report`,
 //! `dispatch`, `routes`, `traffic`, `pins`, `files`), of a question (`query`, `deployer`, `views`, `listing`, `hidden`,
 //! `items`, `watch`, `held`, `exec`, `audit`), of a member (`membership`, `disk`, `peer`, `hashes`,
-//! `snapshots`, `keys`, `tell`), `backup`, [`replace`] and [`mod@recover`].
+//! `snapshots`, `keys`, `tell`), `backup`, [`replace`], [`mod@recover`] and `restore_guard`.
 
 mod access;
 mod action;
@@ -63,6 +63,7 @@ pub mod registries;
 mod release;
 pub mod replace;
 mod report;
+mod restore_guard;
 mod routes;
 mod sealing;
 mod seen;
@@ -72,6 +73,7 @@ mod snapshots;
 mod tags;
 mod tell;
 mod traffic;
+mod unprotected;
 mod users;
 mod versions;
 mod views;
@@ -85,7 +87,7 @@ mod watch;
 #[cfg(feature = "matrix")]
 pub use access::matrix;
 pub use action::{Action, LogRecord, Notice, Persist, SnapshotBlob};
-pub use backup::Backup;
+pub use backup::{Backup, LocalSnapshot};
 pub use config::{Bootstrap, Config, Entropy, Knobs};
 pub use control::{NODES_CONNECT, waiting_cron};
 pub use event::{Event, Recovered, SpaceState};

@@ -257,7 +257,7 @@ impl Manager {
             self.disks.next_deadline(),
         ];
         let working = self.lead.as_ref().filter(|_| self.store.cluster().is_some());
-        let lead = working.and_then(|lead| lead.next_deadline(self.space));
+        let lead = working.and_then(|lead| lead.next_deadline(self.space, self.is_restore_pending()));
         let sums = working.and_then(|_| self.sums_deadline());
         mine.into_iter().flatten().chain(lead).chain(sums).min()
     }

@@ -32,7 +32,7 @@ pub(crate) fn split(
     if all + set.remove.len() * ID <= limit {
         return vec![set];
     }
-    let AssignmentSet { fence, base, upsert, remove, hash, .. } = set;
+    let AssignmentSet { fence, base, upsert, remove, hash, checkpoint, .. } = set;
     let going = groups(remove, limit, |_| ID).into_iter().map(|remove| (Vec::new(), remove));
     let coming = groups(upsert, limit, size).into_iter().map(|upsert| (upsert, Vec::new()));
     let contents: Vec<_> = going.chain(coming).collect();
@@ -45,6 +45,7 @@ pub(crate) fn split(
         hash,
         part: u32::try_from(index).unwrap_or(u32::MAX),
         more: index < last,
+        checkpoint: if index == last { checkpoint.clone() } else { Default::default() },
     };
     contents.into_iter().enumerate().map(part).collect()
 }
@@ -113,7 +114,16 @@ mod tests {
         let fence =
             Fence { cluster: ClusterId(1), incarnation: Incarnation(1), term: 1, session: 1, sequence: 1 };
         let remove = (0..remove).map(|id| TaskId(u64::MAX - id as u64)).collect();
-        let set = AssignmentSet { fence, base: None, upsert, remove, hash: 7, part: 0, more: false };
+        let set = AssignmentSet {
+            fence,
+            base: None,
+            upsert,
+            remove,
+            hash: 7,
+            part: 0,
+            more: false,
+            checkpoint: Default::default(),
+        };
         let size = |a: &Assignment| proto::codec::encode(&*a.container).len() + size_beside_container(a);
         split(set, LIMIT, size)
     }

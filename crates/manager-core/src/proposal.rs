@@ -69,6 +69,8 @@ pub(crate) enum Purpose {
     Down { node: NodeId },
     /// A member's address or version.
     About { member: MemberId },
+    /// A restore that a node has revealed.
+    Restore,
     /// The data keys.
     Keys,
     /// How far a certificate has come.
@@ -324,6 +326,7 @@ impl Manager {
             | Purpose::Facts { .. }
             | Purpose::Down { .. }
             | Purpose::About { .. }
+            | Purpose::Restore
             | Purpose::Keys
             | Purpose::Certificate
             | Purpose::VolumeMove
@@ -358,6 +361,7 @@ impl Manager {
             Purpose::Facts { node } => self.on_facts_recorded(node),
             Purpose::Down { node } => self.on_down(node),
             Purpose::About { member } => self.on_about_recorded(member),
+            Purpose::Restore => self.on_restore_recorded(),
             Purpose::Keys => self.on_key_step_applied(),
             Purpose::Certificate | Purpose::VolumeMove | Purpose::Forget(_) | Purpose::Nobody => {
                 self.log_rejection(&entry.command, applied.outcome)

@@ -171,6 +171,7 @@ impl Manager {
     /// # Errors
     /// Why not, which role it takes, and whom to ask.
     pub(crate) fn authorize(&self, identity: &Identity, request: &Request) -> Result<(), ApiError> {
+        self.check_pending_restore(identity, request)?;
         if let Identity::Deployer { .. } = identity {
             return self.authorize_deployer(identity, request);
         }

@@ -19,9 +19,9 @@ use model::{
     job::{JobState, OnLost},
     node::Node,
     service::{Mode, Rollout, RolloutState, Service},
-    session::{Fence, TaskReport},
+    session::Fence,
     task::Task,
-    time::WallTime,
+    time::{ClusterTime, WallTime},
 };
 use proto::codec::{Message, encode};
 
@@ -119,7 +119,8 @@ fn alone(
         index + 1,
         &entry(Command::RecoverMembers { survivor: member, address, from_backup, rehearsal }),
     );
-    let (decisions, held) = under_way(&state, from_backup).into_iter().unzip();
+    let restored = state.cluster().and_then(|cluster| cluster.restored).filter(|it| *it == state.time());
+    let (decisions, held) = restored.into_iter().flat_map(|now| under_way(&state, now, from_backup)).unzip();
     let (index, term) = (index + 2, term + TERM_GAP);
     state.apply(index, &entry(Command::Decide(decisions)));
     let meta = SnapshotMeta { index, term, membership: Membership::alone(member) };
@@ -136,11 +137,11 @@ fn alone(
 /// Stops what the lost managers may have finished since, each with a sentence for whoever recovers.
 /// A release would start an older image, or its migration, on the data of a newer one. A survivor's
 /// disk is rarely behind, so its jobs go on.
-fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)> {
-    let now = state.time();
-    if state.cluster().is_none_or(|cluster| cluster.restored != Some(now)) {
-        return Vec::new();
-    }
+pub(crate) fn under_way(
+    state: &store::Store,
+    now: ClusterTime,
+    from_backup: bool,
+) -> Vec<(Decision, String)> {
     let mut held = Vec::new();
     for known in state.services().filter(|service| !service.removing) {
         let (service, expected, name) = (known.id, known.generation, &known.spec.name);
@@ -201,17 +202,17 @@ impl Manager {
 
     /// Whether the state has a task begun that the node has forgotten since. It counts attempts
     /// from the start, and its reports would be taken for old ones.
-    pub(crate) fn has_forgotten_tasks(&self, node: &Node, fence: Option<Fence>, told: &[TaskReport]) -> bool {
+    pub(crate) fn has_forgotten_tasks(&self, node: &Node, hello: &Hello) -> bool {
         let is_begun = |task: &&Task| task.observed.attempt > 0 && !task.observed.state.is_terminal();
         let mut begun = self.store.tasks_on_node(node.id).filter(is_begun);
-        self.is_from_before(fence) && begun.any(|task| told.iter().all(|report| report.task != task.id))
+        hello.is_from_before && begun.any(|task| hello.reports.iter().all(|report| report.task != task.id))
     }
 
     /// A node has a volume whose one writer the state knows elsewhere, and it did not have it at
     /// the backup, or got a replica for it since: it was moved, or has failed over. Its old home
     /// must not be believed.
     pub(crate) fn doubt_homes(&mut self, node: NodeId, hello: &Hello) {
-        if !self.is_from_before(hello.fence) {
+        if !hello.is_from_before {
             return;
         }
         self.lead.iter_mut().for_each(|lead| lead.is_recovered = true);

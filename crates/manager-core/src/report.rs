@@ -39,7 +39,9 @@ impl Manager {
         match message {
             AgentMessage::Heartbeat { number, clock, .. } => {
                 self.note_clock(connection, clock);
-                self.act(Action::SendAgent { connection, message: ManagerMessage::HeartbeatAck { number } });
+                let message =
+                    ManagerMessage::HeartbeatAck { number, checkpoint: self.next_checkpoint(connection) };
+                self.act(Action::SendAgent { connection, message });
             }
             AgentMessage::RenewLeases { number } => self.leases.asked(connection, node, number),
             AgentMessage::Report(reports) => self.take_reports(connection, reports),

@@ -18,12 +18,15 @@ use model::{
     identity::Identity,
     node::{Facts, Incarnation, Node, NodeState},
     request::Waiting,
+    restore::{Checkpoint, RunningTask},
     session::{AgentMessage, Fence, ManagerAddress, ManagerMessage, PROTOCOL, TaskReport},
     task::Observed,
     time::{Instant, WallTime},
 };
 
-use crate::{Action, Manager, dispatch::Sent, proposal::Purpose, routes, views::to_u32};
+use crate::{
+    Action, Manager, dispatch::Sent, proposal::Purpose, restore_guard::SentCheckpoint, routes, views::to_u32,
+};
 
 /// So far a clock may be off: the network and a busy machine take their time, and logs are compared by people.
 const CLOCK_OFF: Duration = Duration::from_secs(30);
@@ -67,6 +70,10 @@ pub(crate) struct Hello {
     pub(crate) reports: Vec<TaskReport>,
     run: u64,
     pub(crate) writers: Vec<(TaskId, String)>,
+    pub(crate) checkpoint: Box<Checkpoint>,
+    pub(crate) running: Vec<RunningTask>,
+    /// The agent has had no session since the last restore. Derived by the leader.
+    pub(crate) is_from_before: bool,
 }
 
 /// A session in which assignments flow.
@@ -79,6 +86,7 @@ pub(crate) struct Open {
     /// The next set is a whole one.
     pub(crate) whole: bool,
     pub(crate) routes: routes::Sent,
+    pub(crate) checkpoint: SentCheckpoint,
     /// The time between two beats that it was asked for.
     heartbeat: Duration,
 }
@@ -265,10 +273,33 @@ impl Manager {
         match (&session.state, message) {
             (
                 State::Opening,
-                AgentMessage::Hello { protocol, facts, fence, hash, incarnation, reports, run, writers },
+                AgentMessage::Hello {
+                    protocol,
+                    facts,
+                    fence,
+                    hash,
+                    incarnation,
+                    reports,
+                    run,
+                    writers,
+                    checkpoint,
+                    running,
+                },
             ) => {
                 self.sessions.silent_until.retain(|(_, silent)| *silent != connection);
-                let hello = Hello { protocol, facts, fence, hash, incarnation, reports, run, writers };
+                let hello = Hello {
+                    protocol,
+                    facts,
+                    fence,
+                    hash,
+                    incarnation,
+                    reports,
+                    run,
+                    writers,
+                    checkpoint,
+                    running,
+                    is_from_before: false,
+                };
                 self.on_hello(connection, Box::new(hello));
             }
             (State::Opening, _) => self.drop_session(connection, "an agent says hello first"),
@@ -319,6 +350,13 @@ impl Manager {
         let problems = model::validate::validate_facts(&hello.facts);
         if let Some(problem) = problems.first() {
             return self.reject(connection, format!("the facts of the node are not valid: {problem}"));
+        }
+        hello.is_from_before = self.is_from_before(hello.fence);
+        if !self.check_checkpoint(id, &mut hello) {
+            if let Some(session) = self.sessions.by_connection.get_mut(&connection) {
+                session.state = State::Waiting(hello);
+            }
+            return;
         }
         if self.store.node(id).is_none() {
             let host = &hello.facts.hostname;
@@ -491,11 +529,14 @@ impl Manager {
         };
         let cluster = self.config.cluster;
         let behind = hello.fence.filter(|fence| {
-            fence.cluster == cluster && (fence.incarnation, fence.term) > (own, self.node.term())
+            // A VM snapshot with memory repeats a term together with its session numbers.
+            let next_session = self.lead.as_ref().map_or(0, |lead| lead.session) + 1;
+            fence.cluster == cluster
+                && (fence.incarnation, fence.term, fence.session) >= (own, self.node.term(), next_session)
         });
         match behind {
             Some(fence) => next(fence.incarnation),
-            None if own == stored && self.has_forgotten_tasks(node, hello.fence, &hello.reports) => next(own),
+            None if own == stored && self.has_forgotten_tasks(node, hello) => next(own),
             None => own,
         }
     }
@@ -568,12 +609,13 @@ impl Manager {
             offered: Some(hello.hash),
             whole: true,
             routes: routes::Sent::default(),
+            checkpoint: SentCheckpoint::default(),
             heartbeat,
         }));
         lead.routes.greet(node);
         let message = ManagerMessage::Welcome { protocol: PROTOCOL, fence, heartbeat, managers };
         self.act(Action::SendAgent { connection, message });
-        self.tell_agent_of_authority(connection, self.is_from_before(hello.fence));
+        self.tell_agent_of_authority(connection, hello.is_from_before);
         self.take_reports(connection, hello.reports.clone());
         self.note_heard(connection);
     }

@@ -189,6 +189,7 @@ impl Manager {
             services: to_u32(self.store.service_count()),
             tasks_running: (0, 0),
             waiting: self.managers_waiting(),
+            volumes_without_backup: Vec::new(),
         })
     }
 
@@ -196,7 +197,7 @@ impl Manager {
     fn managers_waiting(&self) -> Vec<Waiting> {
         let newest = self.store.members().map(|member| member.joined).max().unwrap_or_default();
         let waiting = |what: &str, why: String| Waiting::new(what.into(), why, newest);
-        let mut list = Vec::new();
+        let mut list = self.restore_waiting();
         list.extend(self.membership_advice().map(|why| waiting("managers", why)));
         list.extend(self.data_keys_wait().map(|why| waiting("secrets", why)));
         list.extend(self.rotation_waits());

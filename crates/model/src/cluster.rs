@@ -23,6 +23,7 @@ use crate::{
     policy::{Grants, Policy},
     problems::Problems,
     registry::{DefaultRegistry, Registry},
+    restore::PendingRestore,
     sealed::{DataKeys, KeyId, Sealed},
     share::Share,
     silence::Silence,
@@ -355,9 +356,13 @@ pub struct Cluster {
     pub last_member: MemberId,
     /// When it was made.
     pub created: ClusterTime,
-    /// When it was last restored from a backup, or recovered from one of several managers.
+    /// When it was last restored from a backup, recovered from one of several managers, or found
+    /// to be older than what a node had seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<ClusterTime>,
+    /// Set from a restore until an admin confirms it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_restore: Option<PendingRestore>,
     /// It was restored beside the real cluster, whose id it has: it backs up no volume and orders
     /// no certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

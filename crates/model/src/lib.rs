@@ -85,6 +85,7 @@ mod problems;
 pub mod registry;
 pub mod release;
 pub mod request;
+pub mod restore;
 pub mod rollout;
 pub mod route;
 pub mod runtime;

@@ -12,6 +12,7 @@ use crate::{
     item::TaskFile,
     node::{Facts, Incarnation},
     registry::{DefaultRegistry, Login},
+    restore::{Checkpoint, RunningTask},
     route::{NetworkRoute, PeerRoute, RouteVersion, ServiceRoute},
     sealed::Clear,
     service::{ImagePin, RestartPolicy, Slot, TemplateVersion},
@@ -119,6 +120,9 @@ pub struct AssignmentSet {
     /// Further parts follow.
     #[serde(default)]
     pub more: bool,
+    /// The state that the set was made from; the agent stores both in one write.
+    #[serde(default, skip_serializing_if = "Checkpoint::is_empty")]
+    pub checkpoint: Checkpoint,
 }
 
 /// What changed of a node's routes; or, of a large change, a part. Parts follow each other on their stream, alike in their
@@ -246,6 +250,12 @@ pub enum AgentMessage {
         /// that were restored from a backup learn from this that a volume has moved since.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         writers: Vec<(TaskId, String)>,
+        /// The newest checkpoint that it was given.
+        #[serde(default, skip_serializing_if = "Checkpoint::is_empty")]
+        checkpoint: Box<Checkpoint>,
+        /// The tasks that it runs. Restored managers list the differences from their state.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        running: Vec<RunningTask>,
     },
     /// Alive.
     Heartbeat {
@@ -372,6 +382,9 @@ pub enum ManagerMessage {
     HeartbeatAck {
         /// The number answered.
         number: u64,
+        /// The parts of the checkpoint that have changed.
+        #[serde(default, skip_serializing_if = "Checkpoint::is_empty")]
+        checkpoint: Checkpoint,
     },
     /// Answer to [`AgentMessage::RenewLeases`].
     LeasesRenewed {

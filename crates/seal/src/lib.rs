@@ -4,6 +4,8 @@
 //! version or cluster does not open there. In come keys, nonces and values; out go sealed values. Entropy is an argument. Not here: where a
 //! keyring is kept (the daemon), how it reaches a manager (`manager-core`).
 
+pub mod signed;
+
 use std::{collections::BTreeMap, fmt};
 
 use model::{

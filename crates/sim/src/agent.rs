@@ -145,6 +145,7 @@ fn write_down(ledger: &mut Stored, write: StoreWrite) {
     if write.fence.is_some() {
         ledger.fence = write.fence;
     }
+    ledger.checkpoint.merge(&write.checkpoint);
     if let Some(managers) = write.managers {
         ledger.managers = managers;
     }

@@ -509,7 +509,7 @@ fn told(message: &model::session::ManagerMessage) -> String {
             let (base, remove) = (set.base, &set.remove);
             format!("assign {} base {base:?}: {upsert:?}, remove {remove:?}", fence_text(Some(&set.fence)))
         }
-        ManagerMessage::HeartbeatAck { number } => format!("ack {number}"),
+        ManagerMessage::HeartbeatAck { number, .. } => format!("ack {number}"),
         other => format!("{other:?}").chars().take(120).collect(),
     }
 }

@@ -34,6 +34,8 @@ pub(crate) enum Step {
     BackUp,
     Lose,
     Restore,
+    /// The administrator accepts the restored state.
+    Confirm,
     /// The administrator looks at what waits, again and again.
     Decide,
 }
@@ -77,13 +79,15 @@ impl World {
             Step::Lose if self.lose_managers() => (Step::Restore, 20_000),
             Step::Restore => {
                 self.restore();
-                return self.queue.after(ALL_THERE, Event::Restore(Step::Decide));
+                self.queue.after(ALL_THERE, Event::Restore(Step::Decide));
+                (Step::Confirm, 10_000)
             }
+            Step::Confirm if self.confirm() => return,
             Step::Decide => {
                 self.decide();
                 (Step::Decide, 30_000)
             }
-            Step::BackUp | Step::Lose => (step, 1_000),
+            Step::BackUp | Step::Lose | Step::Confirm => (step, 1_000),
         };
         let pause = self.restores.as_mut().map_or(0, |restores| restores.rng.millis(200, most_ms));
         self.queue.after(pause, Event::Restore(next));
@@ -180,7 +184,22 @@ impl World {
         }
     }
 
+    /// Sends the confirmation; returns true once it is no longer needed.
+    fn confirm(&mut self) -> bool {
+        let Some(cluster) = self.checks.frontier().and_then(|store| store.cluster()) else { return false };
+        if cluster.restored.is_some() && cluster.pending_restore.is_none() {
+            return true;
+        }
+        let request = Request::ConfirmRestore { keep_credentials: true };
+        self.submit(Purpose::Beside, Self::operator(), Wish { request, on: None });
+        false
+    }
+
     fn decide(&mut self) {
+        let cluster = self.checks.frontier().and_then(|store| store.cluster());
+        if cluster.is_some_and(|cluster| cluster.pending_restore.is_some()) {
+            return;
+        }
         for name in DATABASES {
             let Some(request) = self.decision(name) else { continue };
             self.checks.count("decisions after a restore");

@@ -140,6 +140,7 @@ impl Store {
             | Command::RemoveLoginMethod { .. }
             | Command::LogIn { .. }
             | Command::JudgeJoiner { .. }
+            | Command::Restore(_)
             | Command::BeginAudit
             | Command::Audit(_)
             // A time of a cron is judged when it comes to its job; a failed release returns unjudged.

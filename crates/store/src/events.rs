@@ -6,11 +6,17 @@
 use std::sync::Arc;
 
 use imbl::Vector;
-use model::event::{Event, Revision};
+use model::{
+    event::{Event, Revision},
+    time::ClusterTime,
+};
 use planted::Bug;
 use serde::{Deserialize, Serialize};
 
-use crate::hash::{Table, object_hash};
+use crate::{
+    Store,
+    hash::{Table, object_hash},
+};
 
 /// Events kept. A watcher that was away for longer starts again from the objects themselves; at 100 events a second
 /// that is 40 s, far beyond a reconnect.
@@ -36,6 +42,23 @@ pub(crate) struct EventRing {
     ring: Vector<Arc<Event>>,
     /// The newest event that is no longer kept.
     dropped: Option<Revision>,
+}
+
+impl Store {
+    /// The newest event; `None` before the first.
+    pub fn newest_event(&self) -> Option<&Event> {
+        self.events.ring.back().map(|event| &**event)
+    }
+
+    /// Whether an event with this revision and time can belong to this state's history. Exact for
+    /// the events that are kept; an older one only has to precede them in time.
+    pub fn may_have_had_event(&self, revision: Revision, at: ClusterTime) -> bool {
+        let EventRing { ring, dropped } = &self.events;
+        if dropped.is_some_and(|dropped| revision <= dropped) {
+            return ring.front().is_none_or(|oldest| at <= oldest.at);
+        }
+        ring.binary_search_by(|event| event.revision.cmp(&revision)).is_ok_and(|found| ring[found].at == at)
+    }
 }
 
 impl EventRing {

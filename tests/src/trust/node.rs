@@ -65,6 +65,8 @@ impl Talker {
             reports: Vec::new(),
             run: 1,
             writers: Vec::new(),
+            checkpoint: Default::default(),
+            running: Vec::new(),
         });
         talker
     }
@@ -122,7 +124,7 @@ impl Talker {
     pub fn catch_up(&self, number: u64) -> Result<()> {
         self.say(AgentMessage::Heartbeat { number, engine_age_ms: Some(0), clock: None });
         self.hear("answer to a heartbeat", |message| {
-            matches!(message, ManagerMessage::HeartbeatAck { number: of } if *of == number).then_some(())
+            matches!(message, ManagerMessage::HeartbeatAck { number: of, .. } if *of == number).then_some(())
         })
     }
 

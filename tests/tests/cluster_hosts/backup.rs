@@ -106,6 +106,10 @@ fn cluster_comes_back_from_a_backup_on_another_host_and_no_container_notices() {
     site.cluster.ask("an answer", PATIENCE, || ctl.ok(&["status"]).ok()).expect("it serves");
     site.raise_patience();
     (0..3).for_each(|index| site.becomes(index, "ready"));
+    let is_listed = || ctl.say(&["status"]).out.contains("service late: node").then_some(());
+    site.cluster.ask("the difference", PATIENCE, is_listed).expect("it is listed");
+    site.stays("late");
+    site.ok(&["manager", "confirm-restore"]);
     site.whole("web", 3);
     site.stays("web");
     assert_eq!(site.ids("web"), before, "adopted, not restarted");

@@ -243,6 +243,7 @@ fn survivor_of_a_lost_majority_is_made_a_cluster_again() {
     cluster.ask("the survivor to serve", PATIENCE, || cluster.ctl().ok(&["status"]).ok()).expect("serves");
     let services = cluster.ctl().ok(&["service", "ls"]).expect("a list");
     assert!(services.contains("precious"), "{services}");
+    cluster.ctl().ok(&["manager", "confirm-restore"]).expect("confirmed");
     create(&cluster, "after");
     let members = cluster.members().expect("a list");
     assert_eq!(members.len(), 1, "{members:?}");

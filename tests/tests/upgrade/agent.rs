@@ -49,6 +49,9 @@ fn agent_keeps_its_identity_assignments_and_logs() {
         let dir = sandbox.unpack(fixture::MANAGER).expect("unpacked");
         run(&mut sandbox.manager(&["recover", "--others-are-gone"], &dir)).expect("recovered");
         let _manager = sandbox.start_manager(&dir).expect("the manager starts");
+        // The release's agent has no checkpoint that tells of revoked credentials.
+        let confirm = || sandbox.ctl(&["manager", "confirm-restore", "--keep-credentials"]).ok();
+        wait::until("the confirmation", PATIENCE, confirm).expect("accepted");
         wait_running(recorded.iter().map(task_and_node).collect());
         assert_eq!(read_file(&lab, "web", "run/secrets/db-password"), "second password", "{release}");
 

@@ -285,7 +285,7 @@ impl World {
         let Some(connection) = self.connection.filter(|_| self.agent.is_in_session() && !self.mute) else {
             return;
         };
-        let message = Box::new(ManagerMessage::HeartbeatAck { number: 0 });
+        let message = Box::new(ManagerMessage::HeartbeatAck { number: 0, checkpoint: Default::default() });
         self.feed(Event::ManagerMessage { connection, message });
     }
 
@@ -337,7 +337,16 @@ impl World {
         self.fence.sequence += 1;
         let upsert: Vec<_> = self.desired.values().cloned().collect();
         let hash = set_hash(&upsert);
-        AssignmentSet { fence: self.fence, base: None, upsert, remove: vec![], hash, part: 0, more: false }
+        AssignmentSet {
+            fence: self.fence,
+            base: None,
+            upsert,
+            remove: vec![],
+            hash,
+            part: 0,
+            more: false,
+            checkpoint: Default::default(),
+        }
     }
 
     /// The newest container of a task.

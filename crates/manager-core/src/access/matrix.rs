@@ -148,7 +148,7 @@ kinds! {
     Exchange
     SetLoginMethod RemoveLoginMethod LogIn ListLoginMethods ListLogins
     Reenrol JudgeJoiner ListJoiners
-    RotateAuthority FinishRotation GetAuthority NoteRefusal NoteExec Backup MoveVolume
+    RotateAuthority FinishRotation GetAuthority NoteRefusal NoteExec Backup MoveVolume ConfirmRestore
 }
 
 /// The table: a row for each kind, three for each kind of object, then what somebody may do to their own and not to others'.
@@ -290,6 +290,8 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::GetAuthority => (READERS, Request::GetAuthority),
         // Sealed to nobody: it is not valid.
         Kind::Backup => ("AM", Request::Backup(SealTo::Recipients(Vec::new()))),
+        // No restore is pending.
+        Kind::ConfirmRestore => ("A", Request::ConfirmRestore { keep_credentials: false }),
         Kind::MoveVolume => ("A", Request::MoveVolume { volume: nothing(), to: None, replace: false }),
         // Without a task, which is refused.
         Kind::NoteExec => ("M", Request::NoteExec(Box::new(ExecEnd::new(Identity::Anonymous, "exec", "")))),

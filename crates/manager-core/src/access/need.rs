@@ -146,6 +146,7 @@ impl<'a> Need<'a> {
                 Self::Item { kind: *kind, name }
             }
             Request::RotateKey
+            | Request::ConfirmRestore { .. }
             | Request::MoveVolume { .. }
             | Request::RotateAuthority { .. }
             | Request::FinishRotation { .. } => Self::Admin(Verb::Settings),

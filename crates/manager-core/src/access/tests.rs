@@ -191,6 +191,7 @@ note refusal                    -------y---!
 note exec                       -------y---!
 move volume                     y-----y----!
 back up                         y-----yy---!
+confirm restore                 y-----y----!
 ";
 
 struct World {
@@ -632,6 +633,7 @@ fn rows() -> Vec<(&'static str, Request)> {
         ("note exec", Request::NoteExec(Box::new(end))),
         ("move volume", Request::MoveVolume { volume: "shop".into(), to: None, replace: false }),
         ("back up", Request::Backup(SealTo::Recipients(Vec::new()))),
+        ("confirm restore", Request::ConfirmRestore { keep_credentials: false }),
     ]
 }
 

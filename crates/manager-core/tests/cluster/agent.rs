@@ -6,6 +6,7 @@ use model::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
     node::{Facts, Incarnation},
     registry::{DefaultRegistry, Login},
+    restore::{Checkpoint, RunningTask},
     route::{RouteVersion, ServiceRoute},
     service::ImagePin,
     session::{
@@ -19,6 +20,7 @@ pub struct Agent {
     pub node: NodeId,
     /// Held on disk.
     pub fence: Option<Fence>,
+    pub checkpoint: Checkpoint,
     pub held: BTreeMap<TaskId, Assignment>,
     pub states: BTreeMap<TaskId, TaskState>,
     /// Containers ever started.
@@ -90,6 +92,7 @@ impl Agent {
         Self {
             node,
             fence: None,
+            checkpoint: Checkpoint::default(),
             held: BTreeMap::new(),
             states: BTreeMap::new(),
             starts: BTreeMap::new(),
@@ -170,6 +173,15 @@ impl Agent {
             reports: self.states.iter().map(|(id, state)| report(*id, *state)).collect(),
             run: self.run,
             writers: Vec::new(),
+            checkpoint: Box::new(self.checkpoint.clone()),
+            running: (self.held.values().filter(|it| it.desired.has_container()))
+                .map(|it| RunningTask {
+                    task: it.task,
+                    service: it.service_name.clone(),
+                    release: it.template,
+                    image: it.container.image.clone(),
+                })
+                .collect(),
         }
     }
 
@@ -188,7 +200,14 @@ impl Agent {
                 self.routes_arriving.clear();
                 Vec::new()
             }
-            ManagerMessage::Assign(set) => self.assign(set),
+            ManagerMessage::Assign(set) => {
+                self.checkpoint.merge(&set.checkpoint);
+                self.assign(set)
+            }
+            ManagerMessage::HeartbeatAck { checkpoint, .. } => {
+                self.checkpoint.merge(&checkpoint);
+                Vec::new()
+            }
             ManagerMessage::Routes(change) => self.route(*change),
             ManagerMessage::ResolveImage { image, registry, current } => {
                 self.asked += 1;

@@ -32,12 +32,20 @@ pub fn make(world: &mut World) -> Backup {
     world.backups.remove(0)
 }
 
-/// Loses all managers, and restores one.
+/// Loses all managers, restores one, and confirms the restore.
 fn bring_back(world: &mut World, made: &Backup) -> MemberId {
     bring_back_as(world, made, false)
 }
 
 pub fn bring_back_as(world: &mut World, made: &Backup, rehearsal: bool) -> MemberId {
+    let member = restore_unconfirmed(world, made, rehearsal);
+    if !rehearsal {
+        world.admin(Request::ConfirmRestore { keep_credentials: true });
+    }
+    member
+}
+
+pub fn restore_unconfirmed(world: &mut World, made: &Backup, rehearsal: bool) -> MemberId {
     let all: Vec<MemberId> = world.running().map(|(id, _)| id).collect();
     all.into_iter().for_each(|id| world.crash(id));
     let state = proto::codec::encode(&made.state);

@@ -26,6 +26,7 @@ mod reenrol;
 mod registries;
 mod replacement;
 mod requests;
+mod restores;
 mod routes;
 mod sealing;
 mod secrets;

@@ -67,6 +67,7 @@ pub fn about(request: &Request) -> Option<About> {
         Request::UpdateItem { kind, name, .. } => About::new("update", &kind.to_string(), name),
         Request::RemoveItem { kind, name } => About::new("remove", &kind.to_string(), name),
         Request::Backup(_) => About::new("back up", "cluster", ""),
+        Request::ConfirmRestore { .. } => About::new("confirm", "restore", ""),
         Request::RotateKey => About::new("rotate", "data-key", ""),
         Request::Exchange(exchange) => {
             About::new("exchange", "id-token", exchange.binding.as_deref().unwrap_or(""))

@@ -27,6 +27,7 @@ use crate::{
     node::{Facts, Incarnation, NodeSpec},
     obstacle::HAS_CHANGED,
     policy::Refusal,
+    restore::RestoreStep,
     sealed::{KeyId, LoginAt, Sealed},
     service::{ImagePin, ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion},
     session::TaskReport,
@@ -569,6 +570,8 @@ pub enum Command {
     /// Somebody proved oneself: a user, new or known, with a certificate. Rejected when the method was declared anew or removed
     /// meanwhile, or the name is somebody else's.
     LogIn(Box<LogIn>),
+    /// A step of a restore of the managers' state.
+    Restore(RestoreStep),
     /// Whether a manager that joins may.
     JudgeJoiner {
         /// Of what it presents.

@@ -366,6 +366,12 @@ pub enum Request {
     RotateKey,
     /// The whole state of the managers, sealed. Answered by a stream of [`Response::Backup`].
     Backup(SealTo),
+    /// Accepts a restored state: the managers apply it to the nodes.
+    ConfirmRestore {
+        /// Also if no node has reported which credentials were revoked after that state.
+        #[serde(default)]
+        keep_credentials: bool,
+    },
     /// A session for a job of a pipeline, which shows its ID token. The manager that leads verifies it.
     Exchange(Box<ExchangeRequest>),
     /// A fresh certificate for a node whose last one has run out. The manager that leads verifies the proof; for its core the caller is

@@ -187,6 +187,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
         | Request::GetAudit { .. }
         | Request::ListItems(_)
         | Request::RotateKey
+        | Request::ConfirmRestore { .. }
         | Request::GetKeys
         | Request::ListLoginMethods
         | Request::ListLogins

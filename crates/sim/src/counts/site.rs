@@ -267,6 +267,8 @@ impl Site {
             reports: Vec::new(),
             run: 1,
             writers: Vec::new(),
+            checkpoint: Default::default(),
+            running: Vec::new(),
         };
         self.events.push_back(Event::AgentOpened { connection: node.0, identity: Identity::Node(node) });
         self.events.push_back(Event::AgentMessage { connection: node.0, message: hello });

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::{Authority, Cluster, ClusterSettings, Member, Token, UNKNOWN_HOME},
+    cluster::{Authority, Cluster, ClusterSettings, Member, Token},
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{ClusterId, MemberId, NodeId, TokenId},
@@ -12,7 +12,6 @@ use model::{
     sealed::{DataKeys, KeyId, KeyRecord, LoginAt, Sealed},
     task::Task,
     time::ClusterTime,
-    volume::MoveStep,
 };
 
 use planted::Bug;
@@ -329,23 +328,11 @@ impl Writer<'_> {
         }
         // Other managers may have gone on without the survivor, which is as old as a backup then.
         if from_backup || old.len() > 1 {
-            cluster.restored = Some(self.at);
-            self.doubt_writers();
-            // Nobody knows how these moves have ended. To go on would replace newer data.
-            for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().map(|it| &mut it.spec) {
-                let Some(moving) = volume.moving.as_deref_mut().filter(|moving| moving.is_under_way()) else {
-                    continue;
-                };
-                // This one goes on once a home is named. What it would set aside may be the live
-                // data by now; its last step replaces nothing, and may be done twice.
-                if moving.is_committed() {
-                    moving.step = MoveStep::Adopt;
-                }
-                let names = moving.secondary().into_iter().chain([volume.name.as_str()]);
-                cluster.settings.volume_homes.extend(names.map(|name| (name.to_owned(), UNKNOWN_HOME)));
-            }
+            self.mark_restored(&mut cluster, self.at);
         }
         if rehearsal {
+            // No real node connects to a rehearsal, so there is nothing to protect.
+            cluster.pending_restore = None;
             (cluster.rehearsal, cluster.alerts, cluster.deliveries) = (true, Arc::default(), Arc::default());
         }
         self.put_cluster(Cluster { last_member: survivor, ..cluster });
@@ -354,7 +341,7 @@ impl Writer<'_> {
     }
 
     /// Any replica with a volume of its own may have been replaced since, by another release too.
-    fn doubt_writers(&mut self) {
+    pub(super) fn doubt_writers(&mut self) {
         let store = &*self.store;
         let services = store.services().filter(|service| service.job.is_none());
         let writers = services.flat_map(|service| {

@@ -21,6 +21,7 @@ mod node;
 mod observe;
 mod pipeline;
 mod release;
+mod restore;
 mod service;
 mod user;
 
@@ -193,6 +194,7 @@ impl Writer<'_> {
                 self.create_deploy_token(*id, spec, *digest, *expires)
             }
             Command::RemoveDeployToken { name } => self.remove_deploy_token(name),
+            Command::Restore(step) => self.restore_step(step),
             Command::BeginAudit => self.begin_audit(),
             Command::Audit(notes) => self.note_audit(notes),
             Command::CreateItem { spec, version } => self.create_item(spec, version),

@@ -150,6 +150,14 @@ impl Subject {
             Command::JudgeJoiner { name, approved, .. } => {
                 subject(if *approved { "approve" } else { "deny" }, "manager", Object::None, name)
             }
+            Command::Restore(step) => {
+                use model::restore::RestoreStep::{Confirmed, CredentialsChecked, Detected};
+                match step {
+                    Detected { .. } => subject("detect", "restore", Object::None, &""),
+                    Confirmed => subject("confirm", "restore", Object::None, &""),
+                    CredentialsChecked => None,
+                }
+            }
             Command::BeginAudit => subject("begin", "audit", Object::None, &""),
             Command::SetLoginMethod { spec, .. } => {
                 subject("set", "login-method", Object::LoginMethod(spec.name.clone()), &spec.name)

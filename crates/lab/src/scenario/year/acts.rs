@@ -126,6 +126,7 @@ pub fn restore(stage: &Stage) -> Result<Vec<Figure>> {
         site.sh(spare, restore, &[packages, &file, &address], phrase)?;
         site.wait_voters(&stage.new, 1)?;
         ensure!(stage.ok("service ls --quiet")? == services, "it has other services than before");
+        stage.ok("manager confirm-restore --keep-credentials")?;
         // Nodes have found it when they do what it says.
         stage.ok(&format!("scale {SERVICE}={}", 2 * stage.nodes().len())).map(drop)
     })?;

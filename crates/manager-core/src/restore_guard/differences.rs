@@ -1,0 +1,119 @@
+//! What confirming a pending restore would change, for `orchctl status`.
+
+use std::collections::BTreeSet;
+
+use model::{
+    audit::{MAX_TEXT, cut},
+    id::NodeId,
+    printable::on_one_line,
+    request::Waiting,
+    restore::{CONFIRM_COMMAND, RunningTask},
+    task::Task,
+};
+use store::Store;
+
+use super::credentials;
+use crate::{Manager, session::Hello};
+
+/// Differences that the status lists; the others are counted.
+const MAX_LISTED: usize = 200;
+
+/// What a node ran when it connected.
+pub(super) struct NodeReport {
+    hostname: String,
+    tasks: Vec<RunningTask>,
+}
+
+impl NodeReport {
+    pub(super) fn of(hello: &Hello) -> Self {
+        Self { hostname: hello.facts.hostname.clone(), tasks: hello.running.clone() }
+    }
+
+    fn differences(&self, store: &Store, node: NodeId) -> BTreeSet<String> {
+        let host = &self.hostname;
+        if store.node(node).is_none() {
+            return [format!(
+                "node {host} is not in the restored state: its containers keep running; join it again"
+            )]
+            .into();
+        }
+        let is_wanted = |task: &&Task| task.desired.has_container() && !task.observed.state.is_terminal();
+        let wanted: BTreeSet<_> = store.tasks_on_node(node).filter(is_wanted).map(|task| task.id).collect();
+        let extra: Vec<_> = self.tasks.iter().filter(|task| !wanted.contains(&task.task)).collect();
+        let is_missing = |task: &&Task| self.tasks.iter().all(|running| running.task != task.id);
+        let missing = store.tasks_on_node(node).filter(is_wanted).filter(is_missing);
+        let missing = missing.filter_map(|task| Some(&store.service(task.service)?.spec.name));
+        let started = missing.filter(|name| extra.iter().all(|task| task.service != **name)).map(|name| {
+            format!(
+                "service {name}: the restored state has a replica on node {host} that no longer runs there"
+            )
+        });
+        extra.iter().map(|task| describe_extra(store, task, host)).chain(started).collect()
+    }
+}
+
+/// Describes a task that runs although the restored state does not want it there.
+fn describe_extra(store: &Store, task: &RunningTask, host: &str) -> String {
+    let [name, image] = [&task.service, &task.image].map(|text| on_one_line(&cut(text, MAX_TEXT)));
+    let running = format!("service {name}: node {host} runs release {} ({image})", task.release.0);
+    let Some(service) = store.service_by_name(&task.service).filter(|service| !service.removing) else {
+        return format!(
+            "{running}, but the restored state has no such service; confirming removes its containers"
+        );
+    };
+    let restored = &service.spec.template.container.image;
+    if (service.template, restored) == (task.release, &task.image) {
+        return format!("{running} in a replica that the restored state does not have; confirming stops it");
+    }
+    format!(
+        "{running}, but the restored state has release {} ({restored}); confirming stops it",
+        service.template.0
+    )
+}
+
+impl Manager {
+    /// The notice of a pending restore, for `status` and `why`.
+    pub(crate) fn restore_notice(&self) -> Option<String> {
+        self.is_restore_pending().then(|| {
+            format!(
+                "the managers were restored to an older state and start, stop and remove nothing; services with a \
+                 lease are stopped. Review the differences in orchctl status, then run: {CONFIRM_COMMAND}"
+            )
+        })
+    }
+
+    /// The notice of a pending restore, followed by the differences as far as this manager knows them.
+    pub(crate) fn restore_waiting(&self) -> Vec<Waiting> {
+        let Some(notice) = self.restore_notice() else { return Vec::new() };
+        let store = &self.store;
+        let restored = self.pending_restore().and_then(|_| store.cluster()?.restored);
+        let since = restored.unwrap_or_else(|| self.cluster_time());
+        let mut lines = Vec::new();
+        if self.pending_restore().is_some_and(|it| !it.credentials_checked) && credentials::has_any(store) {
+            lines.push(credentials::unchecked_message());
+        }
+        let disabled = store.users().iter().filter(|user| user.disabled && user.changed > since);
+        lines.extend(disabled.map(|user| {
+            let name = &user.spec.name;
+            format!("user {name} lost access after the restored state and is disabled; to undo: orchctl user update {name} --enable")
+        }));
+        if let Some(reports) = self.lead.as_ref().map(|lead| &lead.restore.reports) {
+            let differences = reports.iter().flat_map(|(node, report)| report.differences(store, *node));
+            lines.extend(differences.collect::<BTreeSet<_>>());
+            let absent = store.nodes().filter(|node| !reports.contains_key(&node.id));
+            lines.extend(absent.map(|node| {
+                format!(
+                    "node {} has not connected since the restore; its differences are unknown",
+                    node.facts.hostname
+                )
+            }));
+        }
+        if lines.len() > MAX_LISTED {
+            let more = lines.split_off(MAX_LISTED).len();
+            lines.push(format!("{more} further differences"));
+        }
+        let waiting = |why| Waiting::new(Waiting::RESTORE.into(), why, since);
+        let notice = Waiting { stops_changes: true, ..waiting(notice) };
+        [notice].into_iter().chain(lines.into_iter().map(waiting)).collect()
+    }
+}
