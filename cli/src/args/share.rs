@@ -15,14 +15,17 @@ pub enum ShareCommand {
     ///
     ///   orchctl share set network/front --with team:app=mx
     ///
-    ///   orchctl share set volume/calibration
+    ///   orchctl share set volume/calibration --all-teams
     #[command(verbatim_doc_comment)]
     Set {
         /// What is shared, KIND/NAME; a share of it is replaced
         resource: Resource,
-        /// With this team, as its role is called: team:SERVICE or team:LABEL=VALUE; may be given several times [default: all teams]
-        #[arg(long, value_name = "TEAM")]
+        /// With this team, as its role is called: team:SERVICE or team:LABEL=VALUE; may be given several times
+        #[arg(long, value_name = "TEAM", required_unless_present = "all_teams")]
         with: Vec<UserRole>,
+        /// With every team, including future ones
+        #[arg(long, conflicts_with = "with")]
+        all_teams: bool,
     },
     /// List what is shared
     Ls(ListFlags),

@@ -7,7 +7,7 @@ use model::{
     cluster::{Object, ObjectKind},
     item::ItemKind,
     request::{ErrorCode, ItemView, Request, Response},
-    share::{Resource, Share, ShareSpec},
+    share::{self, Resource, Share, ShareSpec},
 };
 
 use super::{Session, delete, object::escaped};
@@ -25,22 +25,21 @@ use crate::{
 pub async fn run(session: &Session, command: ShareCommand) -> Result<Code, Failure> {
     let client = session.client()?;
     match command {
-        ShareCommand::Set { resource, with } => {
+        ShareCommand::Set { resource, with, all_teams } => {
+            let with = if all_teams { vec![share::all_teams()] } else { with };
             let spec = ShareSpec { name: resource.to_string(), with };
             let shares: Vec<Share> =
                 client.ask::<Response>(Request::List(ObjectKind::Share)).await?.declared()?;
             client.change(Request::put(Object::Share(spec.clone()))).await?;
-            let loses = |old: &ShareSpec| {
-                old.with.is_empty() || old.with.iter().any(|team| !spec.with.contains(team))
-            };
+            let loses = |old: &ShareSpec| old.with.iter().any(|team| !spec.with.contains(team));
             let old = shares.iter().map(|share| &share.spec).find(|old| old.name == spec.name);
-            if let Some(old) = old.filter(|old| !spec.with.is_empty() && loses(old)) {
+            if let Some(old) = old.filter(|old| !spec.is_with_all() && loses(old)) {
                 output::warn(format!(
                     "it was shared with {}; give --with for each team that is to keep it",
                     teams(old)
                 ));
             }
-            if let Some(old) = old.filter(|old| spec.with.is_empty() && !old.with.is_empty()) {
+            if let Some(old) = old.filter(|old| spec.is_with_all() && !old.is_with_all()) {
                 output::warn(format!("it was shared only with {}; --with limits it again", teams(old)));
             }
             let Resource { kind, name } = resource;
@@ -82,7 +81,7 @@ async fn tell_of_guests(client: &Client, resources: &[String]) -> Result<(), Fai
 
 fn teams(spec: &ShareSpec) -> String {
     let names: Vec<String> = spec.with.iter().map(ToString::to_string).collect();
-    if names.is_empty() { "all teams".to_owned() } else { names.join(", ") }
+    if spec.is_with_all() { "all teams".to_owned() } else { names.join(", ") }
 }
 
 fn table(shares: &[Share]) -> Table {

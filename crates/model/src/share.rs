@@ -102,8 +102,20 @@ impl FromStr for Resource {
 pub struct ShareSpec {
     /// What is shared: a [`Resource`] in text.
     pub name: String,
-    /// With which teams, such as `team:app=mx`; none: with all.
+    /// With which teams, such as `team:app=mx`; `team:*` means all. At least one.
     pub with: Vec<UserRole>,
+}
+
+/// `team:*`, which stands for every team in a share.
+pub fn all_teams() -> UserRole {
+    UserRole::Team(Scope::Name("*".into()))
+}
+
+impl ShareSpec {
+    /// Whether every team may use the resource. Shares of 0.3 say that with an empty list.
+    pub fn is_with_all(&self) -> bool {
+        self.with.is_empty() || self.with.contains(&all_teams())
+    }
 }
 
 impl Declaration for ShareSpec {
@@ -113,6 +125,9 @@ impl Declaration for ShareSpec {
 
     fn check(&self, problems: &mut Problems) {
         problems.judge("name", self.name.parse::<Resource>().map(drop));
+        problems.ensure(!self.with.is_empty(), "with", || {
+            "the share names no team; list teams such as team:app=mx, or team:* for all teams".into()
+        });
         problems.at_most(self.with.len(), MAX_TEAMS, "with", "teams");
         for (position, role) in self.with.iter().enumerate() {
             problems.ensure(matches!(role, UserRole::Team(_)), format!("with[{position}]"), || {
@@ -129,7 +144,7 @@ impl Share {
     /// Whether a team may name what is shared.
     pub fn is_with(&self, team: &Scope) -> bool {
         let is_it = |role: &UserRole| matches!(role, UserRole::Team(scope) if scope == team);
-        self.spec.with.is_empty() || self.spec.with.iter().any(is_it)
+        self.spec.is_with_all() || self.spec.with.iter().any(is_it)
     }
 }
 

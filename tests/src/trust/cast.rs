@@ -198,7 +198,7 @@ impl Maker<'_> {
         canaries.plant_text(canaries::CONTROL, &control);
         ctl.ok(&["network", "create", "shop", "--label", "app=shop"])?;
         ctl.ok(&["network", "create", "front"])?;
-        ctl.ok(&["share", "set", "network/front"])?;
+        ctl.ok(&["share", "set", "network/front", "--all-teams"])?;
         let port = format!("published={},target=80,http,path=/shop", matrix::PORT);
         let shop = ["--network", "shop", "--network", "front", "--publish", &port];
         let shop = [&shop[..], &["--mount", "type=volume,src=shop,dst=/data"]].concat();

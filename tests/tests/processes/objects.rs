@@ -151,8 +151,8 @@ fn declarations_that_need_each_other_come_and_go_in_one_run() {
         { kind: service, name: bk, template: { container: { image: "bk:1", mounts: [{ source: { bind: /etc }, target: /host, read_only: true }] } } }
         { kind: freeze, name: over, windows: [{ from: "2020-01-01T00:00:00Z", until: "2020-01-02T00:00:00Z" }] }"#;
     let of_team = r#"
-        { kind: share, name: service/db }
-        { kind: share, name: volume/data }
+        { kind: share, name: service/db, with: ["team:*"] }
+        { kind: share, name: volume/data, with: ["team:*"] }
         { kind: volume, name: data, service: db, labels: { app: mx }, backup: { schedule: "0 2 * * *", hook: dump } }
         { kind: service, name: db, labels: { app: mx }, template: { container: { image: "db:1", mounts: [{ source: { volume: data }, target: /data }] } } }"#;
     let context = cluster.dir().join("ann.toml");
@@ -402,14 +402,22 @@ fn share_ends_with_its_object_and_a_volume_in_use_keeps_its_owner() {
     apply(&cluster, DECLARATIONS);
     apply(&cluster, &service("db", "mounts: [{ source: { volume: data }, target: /data }]"));
     let shared = ["service/web", "network/front", "secret/db", "config/app", "volume/data"];
+    let unaddressed = ctl.say(&["share", "set", "secret/db"]);
+    assert!(unaddressed.code == 2 && unaddressed.err.contains("--with"), "{unaddressed:?}");
+    let unaddressed = ctl.say_to(&["apply", "-f", "-"], "{ kind: share, name: secret/db }");
+    assert!(unaddressed.code == 2 && unaddressed.all().contains("names no team"), "{unaddressed:?}");
     for name in shared {
-        let said = ctl.say(&["share", "set", name]);
+        let said = ctl.say(&["share", "set", name, "--all-teams"]);
         assert!(said.code == 0 && !said.err.contains("is declared"), "{said:?}");
     }
-    assert!(ctl.say(&["share", "set", "network/frnot"]).err.contains("no network frnot is declared"));
+    assert!(
+        ctl.say(&["share", "set", "network/frnot", "--all-teams"])
+            .err
+            .contains("no network frnot is declared")
+    );
     ctl.ok(&["share", "rm", "network/frnot"]).expect("removed");
     ctl.ok(&["share", "set", "secret/db", "--with", "team:app=mx"]).expect("limited");
-    let widened = ctl.say(&["share", "set", "secret/db"]);
+    let widened = ctl.say(&["share", "set", "secret/db", "--all-teams"]);
     assert!(widened.err.contains("it was shared only with"), "{}", widened.all());
     let used = ctl.say(&["delete", "volume", "data"]);
     assert!(used.code == 5 && used.err.contains("service \"db\" mounts it"), "{}", used.all());

@@ -417,7 +417,7 @@ pub fn volume(name: &str, service: &str) -> VolumeSpec {
 
 /// A share with all teams.
 pub fn everybody(resource: &str) -> ShareSpec {
-    ShareSpec { name: resource.into(), with: Vec::new() }
+    ShareSpec { name: resource.into(), with: vec![model::share::all_teams()] }
 }
 
 /// One that is refused for its name, whoever makes it.

@@ -166,7 +166,7 @@ impl Foreign {
 fn share_command(store: &Store, resource: &Resource, team: Option<UserRole>) -> String {
     let present = store.share(resource).into_iter().flat_map(|share| share.spec.with.iter().cloned());
     let teams: String = present.chain(team).map(|team| format!(" --with {team}")).collect();
-    format!("orchctl share set {resource}{teams}")
+    format!("orchctl share set {resource}{}", if teams.is_empty() { " --with TEAM" } else { &teams })
 }
 
 impl Person<'_> {

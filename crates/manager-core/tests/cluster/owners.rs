@@ -21,7 +21,7 @@ use model::{
     service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec, UpdateOrder},
     session::AgentMessage,
     session::{LogOptions, LogSearch},
-    share::ShareSpec,
+    share::{ShareSpec, all_teams},
     volume::DataTask,
 };
 
@@ -121,7 +121,10 @@ fn nobody_takes_what_is_meant_for_another_by_another_spelling() {
 fn a_guest_of_a_volume_declares_no_failover() {
     let (mut world, [ann, mal]) = world(91);
     world.insist(ann, Request::CreateService(with_volume("db", "mx").into())).expect("its own");
-    world.admin(Request::put(Object::Share(ShareSpec { name: "volume/data".into(), with: Vec::new() })));
+    world.admin(Request::put(Object::Share(ShareSpec {
+        name: "volume/data".into(),
+        with: vec![all_teams()],
+    })));
     let mut guest = with_volume("guest", "mal");
     guest.template.container.mounts[0].read_only = true;
     (guest.failover, guest.template.container.lease) =
@@ -168,7 +171,8 @@ fn volumes_of_which_nothing_is_left_make_room_for_new_ones() {
     // A share that landed behind the forgetting would open the next volume of that name.
     let bob = user(&mut world, "bob", "team:app=a");
     let next = names.iter().find(|name| name.starts_with("review-")).expect("one that is unused");
-    let share = Request::put(Object::Share(ShareSpec { name: format!("volume/{next}"), with: Vec::new() }));
+    let share =
+        Request::put(Object::Share(ShareSpec { name: format!("volume/{next}"), with: vec![all_teams()] }));
     let mut more = with_volume("more", "a");
     more.template.container.mounts[0].source = MountSource::Volume("more".into());
     assert!(!is_accepted_behind(&mut world, (admin(), Request::CreateService(more.into())), (bob, share)));
@@ -216,7 +220,10 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
             ..Default::default()
         }));
     }
-    world.admin(Request::put(Object::Share(ShareSpec { name: "network/front".into(), with: Vec::new() })));
+    world.admin(Request::put(Object::Share(ShareSpec {
+        name: "network/front".into(),
+        with: vec![all_teams()],
+    })));
     let mut create = |who: &Identity, name: &str, networks: &[&str], alias: Option<&str>| {
         let mut spec = of_team(name, if *who == ann { "mx" } else { "mal" });
         spec.template.container.networks = networks.iter().map(|&network| network.into()).collect();
@@ -255,7 +262,7 @@ fn a_guest_keeps_what_it_had_when_a_share_ends_and_gains_nothing() {
     guest.template.container.networks = vec!["front".into()];
     let shares = ["volume/data", "network/front"];
     for name in shares {
-        world.admin(Request::put(Object::Share(ShareSpec { name: name.into(), with: Vec::new() })));
+        world.admin(Request::put(Object::Share(ShareSpec { name: name.into(), with: vec![all_teams()] })));
     }
     world.insist(mal.clone(), Request::CreateService(guest.clone().into())).expect("shared");
     for name in shares {
@@ -521,7 +528,7 @@ fn a_network_without_labels_belongs_to_the_cron_in_it_before_and_during_its_runs
 
     world.admin(Request::RunCron("sync".into()));
     let bob = user(&mut world, "bob", "team:sync");
-    let share = ShareSpec { name: "network/back".into(), with: Vec::new() };
+    let share = ShareSpec { name: "network/back".into(), with: vec![all_teams()] };
     world.insist(bob, Request::put(Object::Share(share))).expect("the run is his too");
 }
 
@@ -665,7 +672,8 @@ fn is_accepted_behind(world: &mut World, first: (Identity, Request), second: (Id
 fn nothing_of_a_team_outlives_what_it_names() {
     let (mut world, [_, mal]) = world(401);
     world.join_node();
-    let share = |name: &str| Request::put(Object::Share(ShareSpec { name: name.into(), with: Vec::new() }));
+    let share =
+        |name: &str| Request::put(Object::Share(ShareSpec { name: name.into(), with: vec![all_teams()] }));
     let labels = of_team("", "mal").labels;
     let spec =
         ItemSpec { kind: ItemKind::Secret, name: "db".into(), labels: labels.clone(), template: false };
@@ -761,4 +769,15 @@ fn the_hook_of_a_team_that_has_nobody_left_reaches_no_namesake() {
     world.admin(Request::put(Object::Volume(hers.into())));
     world.run_for(Duration::from_secs(11 * 60));
     assert_eq!(world.volume_backups, ["data"]);
+}
+
+#[test]
+fn a_share_that_names_no_team_is_refused() {
+    let (mut world, [ann, mal]) = world(120);
+    world.insist(ann.clone(), Request::CreateService(with_volume("db", "mx").into())).expect("created");
+    let share = ShareSpec { name: "volume/data".into(), with: Vec::new() };
+    let refused = world.insist(ann, Request::put(Object::Share(share))).expect_err("no team is named");
+    assert_eq!((refused.code, &*refused.problems[0].path), (ErrorCode::Invalid, "with"));
+    let guest = world.insist(mal, Request::CreateService(with_volume("guest", "mal").into()));
+    assert_eq!(guest.expect_err("the volume is not shared").code, ErrorCode::Denied);
 }

@@ -472,7 +472,10 @@ fn snapshots_of_a_removed_volume_are_none_of_the_next_one_of_its_name() {
     world.admin(Request::RemoveService("db".into()));
     world.until("it is gone", |world| world.store(ONE).services().next().is_none());
     let name = format!("volume/{}", volume(&world).spec.name);
-    world.admin(Request::put(Object::Share(model::share::ShareSpec { name, with: Vec::new() })));
+    world.admin(Request::put(Object::Share(model::share::ShareSpec {
+        name,
+        with: vec![model::share::all_teams()],
+    })));
     let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
     settings.volume_homes.extend(world.store(ONE).nodes().map(|node| ("data".into(), node.id)));
     world.admin(Request::SetSettings(settings));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{
     cluster::Cluster,
     request::Response,
-    share::{MAX_SHARES, Resource, Share, ShareSpec},
+    share::{MAX_SHARES, Resource, Share, ShareSpec, all_teams},
 };
 
 use super::{Access, Rules, as_declared};
@@ -29,7 +29,12 @@ impl Rules for ShareSpec {
     }
 
     fn view(store: &Store) -> Response {
-        as_declared(Self::all(store))
+        // Shares of 0.3 are listed in the form that can be applied again.
+        let mut shares = Self::all(store).to_vec();
+        for share in shares.iter_mut().filter(|share| share.spec.with.is_empty()) {
+            share.spec.with.push(all_teams());
+        }
+        as_declared(&shares)
     }
 }
 
