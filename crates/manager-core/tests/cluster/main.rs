@@ -22,6 +22,7 @@ mod owners;
 mod policies;
 mod ports;
 mod previews;
+mod priorities;
 mod reenrol;
 mod registries;
 mod replacement;

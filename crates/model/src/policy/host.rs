@@ -75,6 +75,7 @@ pub fn findings(spec: &ServiceSpec, site: &Site<'_>) -> Vec<Breach> {
     if !site.is_admin {
         judge.directories(site.asks_owners);
     }
+    judge.priorities();
     judge.key_files();
     judge.published(site.own_ports);
     judge.breaches

@@ -27,6 +27,7 @@ pub mod admit;
 pub mod host;
 pub mod places;
 pub mod ports;
+mod priority;
 pub mod quota;
 pub mod signing;
 
