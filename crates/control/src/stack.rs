@@ -81,9 +81,17 @@ pub(crate) fn roll_back(pass: &mut Pass<'_>, service: &Service, reason: String, 
     if pass.decisions.iter().any(is_changed) {
         return pass.wake(pass.now + AGAIN, Key::Service(service.id));
     }
+    // A manager of an earlier release would skip the field, and its state would diverge.
+    let versions = || pass.store.members().filter(|it| !it.is_unheard()).map(|it| &it.version);
+    let keeps_secrets = versions().min() == versions().max();
     for it in all.iter().rev() {
         let reason = if it.id == service.id { reason.clone() } else { failure_of(failed) };
-        pass.decisions.push(Decision::RollBack { service: it.id, expected: it.generation, reason });
+        pass.decisions.push(Decision::RollBack {
+            service: it.id,
+            expected: it.generation,
+            reason,
+            keeps_secrets,
+        });
     }
 }
 

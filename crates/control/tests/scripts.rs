@@ -407,7 +407,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 _ => panic!("{at}: {step}"),
             };
             let release = world.service(id).template;
-            tell(world.commit(Command::SteerRollout { id, release, step }).0, output);
+            tell(world.commit(Command::SteerRollout { id, release, step, keeps_secrets: true }).0, output);
         }
         ["history", name] => {
             for release in &world.service(service(world, name)).releases {

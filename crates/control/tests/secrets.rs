@@ -85,7 +85,7 @@ fn a_service_is_told_of_its_own_certificates_only() {
 }
 
 #[test]
-fn a_rollback_says_that_it_undoes_a_new_value_which_came_beside_what_failed() {
+fn an_automatic_rollback_restores_the_image_and_keeps_the_new_value_of_a_secret() {
     let mut world = world();
     join(&mut world, "a", true);
     let mut spec = mounting();
@@ -95,8 +95,24 @@ fn a_rollback_says_that_it_undoes_a_new_value_which_came_beside_what_failed() {
     world.update(id, |spec| spec.template.container.image = "sick:2".into());
     rotate(&mut world, vec!["web".into()]);
     world.settle();
-    let message = &world.service(id).rollout.as_ref().expect("a rollout").message;
-    assert!(message.ends_with("; secret db is back at version 1"), "{message}");
+    let container = &world.service(id).spec.template.container;
+    assert_eq!((&*container.image, container.secrets[0].version), ("web:1", Some(2)));
+}
+
+#[test]
+fn a_failed_release_that_changes_only_a_secret_pauses_instead_of_rolling_back() {
+    let mut world = world();
+    join(&mut world, "a", true);
+    let mut spec = mounting();
+    spec.template.container.image = "sick:1".into();
+    spec.update.failure_action = model::service::FailureAction::Rollback;
+    let id = world.create(spec);
+    world.settle();
+    rotate(&mut world, vec![]);
+    world.settle();
+    let rollout = world.service(id).rollout.as_ref().expect("a rollout");
+    assert_eq!(rollout.state, model::service::RolloutState::Paused);
+    assert!(rollout.message.ends_with("orchctl secret update"), "{}", rollout.message);
 }
 
 #[test]

@@ -164,7 +164,7 @@ impl Manager {
             {
                 is_settled(*id)?
             }
-            Command::SteerRollout { id, release, step }
+            Command::SteerRollout { id, release, step, .. }
                 if *step == RolloutStep::Abort
                     || self.store.service(*id).is_some_and(|it| it.template != *release) =>
             {

@@ -136,7 +136,7 @@ impl Manager {
             )
         };
         let why = two_writers.or_else(|| self.outdated_since(service, to)).or_else(closed);
-        let why = why.or_else(|| self.without_node(service, to));
+        let why = why.or_else(|| self.without_node(service, to)).or_else(|| self.undoes_nothing(service, to));
         if let Some(why) = why.filter(|_| !goes_on) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
@@ -145,7 +145,24 @@ impl Manager {
         Ok(Command::RollbackService {
             id,
             to,
-            note: ReleaseNote { skips_unfinished: false, paused_for, ..note },
+            note: ReleaseNote { skips_unfinished: false, keeps_secrets: true, paused_for, ..note },
+        })
+    }
+
+    /// Why a rollback is refused whose target differs only in replaced values of secrets.
+    fn undoes_nothing(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
+        let target = self.store.way_back(service.id, to)?;
+        let pin = to.or_else(|| service.previous_template()).and_then(|number| service.pins.get(&number));
+        let has_other_image =
+            pin.zip(service.pins.get(&service.template)).is_some_and(|(old, new)| old != new);
+        let is_same = *target != *service.spec && self.store.with_newest_secrets(&target) == *service.spec;
+        (is_same && !has_other_image).then(|| {
+            format!(
+                "service \"{}\" differs from that release only in the value of a secret, and a rollback never \
+                 restores a replaced value; set the value with orchctl secret update, or name an earlier release \
+                 with orchctl service rollback --to",
+                service.spec.name
+            )
         })
     }
 
@@ -218,7 +235,12 @@ impl Manager {
     ) -> Result<Command, ApiError> {
         let service = self.store.resolve_service(reference)?;
         let release = release.unwrap_or(service.template);
-        Ok(Command::SteerRollout { id: service.id, release, step })
+        let is_abort = step == RolloutStep::Abort;
+        let rolls_back = is_abort && service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
+        if let Some(why) = self.undoes_nothing(service, None).filter(|_| rolls_back) {
+            return Err(ApiError::new(ErrorCode::Conflict, why));
+        }
+        Ok(Command::SteerRollout { id: service.id, release, step, keeps_secrets: is_abort })
     }
 
     /// # Errors
@@ -259,10 +281,10 @@ impl Manager {
 }
 
 /// Whether the way back from the next release may lead past the newest one, if that is not
-/// done. Not to the old value of a secret, which is to count no more.
+/// done. Not to a release with other secrets, which may have been taken away on purpose.
 pub(crate) fn may_skip(service: &Service) -> bool {
-    let secrets = &service.spec.template.container.secrets;
-    let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
+    let container = &service.spec.template.container;
+    let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.mounts_same_secrets(container);
     service.previous.as_ref().is_some_and(is_same)
 }
 

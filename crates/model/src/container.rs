@@ -129,12 +129,10 @@ impl ContainerSpec {
         check || !self.probes.is_empty()
     }
 
-    /// The secrets of which it has an older value than `other`, each with that version.
-    pub fn older_secrets(&self, other: &Self) -> BTreeMap<&str, u64> {
-        let is_older = |own: &&FileMount| {
-            other.secrets.iter().any(|theirs| theirs.name == own.name && theirs.version > own.version)
-        };
-        self.secrets.iter().filter(is_older).filter_map(|it| Some((it.name.as_str(), it.version?))).collect()
+    /// Whether both mount the same secrets in the same way, in whichever versions.
+    pub fn mounts_same_secrets(&self, other: &Self) -> bool {
+        let unversioned = |mount: &FileMount| FileMount { version: None, ..mount.clone() };
+        self.secrets.iter().map(unversioned).eq(other.secrets.iter().map(unversioned))
     }
 
     /// The named volumes that hold its data, without its caches.

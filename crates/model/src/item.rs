@@ -2,7 +2,7 @@
 //! nobody is told but the nodes that run what mounts it, a config's value is shown to whoever may read.
 //!
 //! A service names an item; the leader writes the version beside it. So a template's contents never change: a new version of an
-//! item is a release of the services that mount it, and a way back brings the old version back.
+//! item is a release of the services that mount it, and a rollback restores a config's old version, never a secret's.
 
 use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
 

@@ -124,6 +124,10 @@ pub struct ReleaseNote {
     /// above.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub paused_for: String,
+    /// A rollback mounts the newest version of each secret. Set by the leader; entries of 0.3 lack
+    /// it and restore the old versions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_secrets: bool,
 }
 
 impl ReleaseNote {

@@ -451,13 +451,13 @@ impl Service {
             && !self.migrations_after(self.release_before()).is_empty()
     }
 
-    /// Why a rollback needs a release's number: the one before was never done, perhaps for its new
-    /// secret, and the last one that was has a secret that may count no more.
+    /// Why a rollback needs a release's number: the previous release never finished, and the last
+    /// one that did mounts other secrets, which may have been taken away on purpose.
     pub fn unclear_way_back(&self) -> Option<String> {
         let previous = self.previous_template().and_then(|number| self.release(number));
         let left = previous.filter(|release| release.result == ReleaseResult::Superseded);
         let (left, done) = left.zip(self.earlier())?;
-        let differs = left.spec.template.container.secrets != done.spec.template.container.secrets;
+        let differs = !left.spec.template.container.mounts_same_secrets(&done.spec.template.container);
         let (name, left, done) = (&self.spec.name, left.number.0, done.number.0);
         differs.then(|| {
             format!(

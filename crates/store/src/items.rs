@@ -7,7 +7,7 @@ use model::{
     login::LoginMethod,
     obstacle::{SETTLE, TASK_OR_WAY_BACK},
     sealed::{DataKeys, KeyId},
-    service::Service,
+    service::{Service, ServiceSpec},
 };
 
 use crate::Store;
@@ -21,6 +21,18 @@ impl Store {
     /// All secrets, then all configs, by name.
     pub fn items(&self) -> impl Iterator<Item = &Item> {
         self.items.values().map(|item| &**item)
+    }
+
+    /// The spec as a rollback restores it. A secret's value may have been replaced because it
+    /// leaked, so no rollback brings an older version back.
+    pub fn with_newest_secrets(&self, spec: &ServiceSpec) -> ServiceSpec {
+        let mut spec = spec.clone();
+        for mount in &mut spec.template.container.secrets {
+            if let Some(secret) = self.item(ItemKind::Secret, &mount.name) {
+                mount.version = Some(secret.newest().number);
+            }
+        }
+        spec
     }
 
     /// What they are sealed with.

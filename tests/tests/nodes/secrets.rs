@@ -81,7 +81,7 @@ fn secret_is_in_the_container_as_declared_and_nowhere_else_and_goes_with_it() {
 }
 
 #[test]
-fn new_value_rolls_the_replicas_and_a_rollback_brings_the_old_one_back() {
+fn new_value_rolls_the_replicas_and_no_rollback_restores_the_old_one() {
     let Some(site) = Site::start("a new secret") else { return };
     site.set(&["secret", "create", "db", "-"], "one");
     site.create("web", 2, &["--secret", "db", MIMIC_CHECKED]);
@@ -94,8 +94,8 @@ fn new_value_rolls_the_replicas_and_a_rollback_brings_the_old_one_back() {
     assert_eq!(site.ids("web"), before, "the same value restarts nothing");
     site.set(&["secret", "update", "db", "-"], "two");
     assert_eq!(values(), ["two", "two"]);
-    site.ok(&["service", "rollback", "web"]);
-    assert_eq!(values(), ["one", "one"]);
+    assert_eq!(site.cluster.ctl().say(&["service", "rollback", "web"]).code, 5);
+    assert_eq!(values(), ["two", "two"]);
     site.set(&["--timeout", "90s", "apply", "-f", "-", "--wait"], "kind: secret\nname: db\nvalue: three\n");
     let status = site.cluster.ctl().json(&["deploy", "status", "web"]).expect("it is shown");
     assert_eq!(status["rollout"]["state"], "done", "{status}");

@@ -215,10 +215,7 @@ fn what_is_mounted_is_pinned_and_kept_and_what_is_wrong_is_refused() {
     let spec = ctl.ok(&["service", "inspect", "--spec", "web"]).expect("a file");
     assert!(spec.contains("mode = \"0400\"") && !spec.contains("version"), "{spec}");
     let back = ctl.say(&["service", "rollback", "--detach", "web"]);
-    assert!(back.code == 0 && back.err.contains("web is back at version 1 of secret db"), "{back:?}");
-    let inspected = ctl.ok(&["service", "inspect", "web"]).expect("shown");
-    assert!(inspected.contains("db version 1 at /etc/db"), "{inspected}");
-    secret(&cluster, &["update", "--detach", "db", "-"], "another");
+    assert!(back.code == 5 && back.err.contains("never restores a replaced value"), "{back:?}");
     let inspected = ctl.ok(&["service", "inspect", "web"]).expect("shown");
     assert!(inspected.contains("db version 2 at /etc/db"), "{inspected}");
 
@@ -499,7 +496,7 @@ fn a_port_that_moves_in_a_stack_and_the_logs_of_its_cron_are_refused_with_the_wa
 }
 
 #[test]
-fn a_person_chooses_between_an_old_secret_and_one_that_never_worked() {
+fn a_rollback_leads_neither_to_an_old_secret_nor_to_one_that_never_worked() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let say = |line: &str| cluster.ctl().say(&line.split(' ').collect::<Vec<_>>());
     secret(&cluster, &["create", "key", "-"], "first");
@@ -510,10 +507,9 @@ fn a_person_chooses_between_an_old_secret_and_one_that_never_worked() {
         secret(&cluster, &["update", "--detach", "key", "-"], value);
     }
     let said = say("service rollback --detach web");
-    assert!(said.code == 5 && said.err.contains("--to 3 or --to 2"), "{said:?}");
-    assert_eq!(say("service rollback --detach --to 2 web").code, 0);
-    let said = say("run --detach --like web -- true");
-    assert!(said.code == 0 && said.err.contains("gets version 4 of secret key"), "{said:?}");
+    assert!(said.code == 5 && said.err.contains("orchctl secret update"), "{said:?}");
+    assert_eq!(say("service rollback --detach --to 2 web").code, 5);
+    assert!(say("service inspect web").out.contains("key version 4"));
 }
 
 #[test]

@@ -181,19 +181,13 @@ pub async fn rollback(
     scale::finish(session, &client, vec![target], index, flags).await
 }
 
-/// Warns if the way back from `left`, to its previous declaration or to a release, has brought old
-/// values of secrets, or has kept ports that the older replicas or their clients may not know.
+/// Warns if the way back from `left`, to its previous declaration or to a release, has kept
+/// ports that the older replicas or their clients may not know.
 pub fn warn_of_way_back(left: &Service, to: Option<TemplateVersion>, now: &Service) {
     let earlier = to.map_or(left.previous.as_ref(), |to| Some(&left.release(to)?.spec));
     // A way back that was under way only goes on.
     let earlier = earlier.filter(|_| now.template != left.template);
     let (Some(earlier), name) = (earlier, &now.spec.name) else { return };
-    for (secret, version) in now.spec.template.container.older_secrets(&left.spec.template.container) {
-        output::warn(format!(
-            "{name} is back at version {version} of secret {secret}; if only the newest value is accepted by now, \
-             give it again: orchctl secret update {secret} FILE"
-        ));
-    }
     if let Some((kept, lost)) = changed_target(&earlier.ports, &now.spec.ports) {
         output::warn(format!(
             "port {} still leads to {}, and the older release was published as {}:{}; if it does not listen on {1}, \

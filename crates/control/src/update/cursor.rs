@@ -244,6 +244,13 @@ fn give_back(
     if rollout.state == RolloutState::RollingBack || service.previous.is_none() {
         return stop(rollout, why, now);
     }
+    if changes_only_secret_values(service) {
+        let why = format!(
+            "{why}; the release changes only the value of a secret, which no rollback undoes: set a working \
+             value with orchctl secret update"
+        );
+        return stop(rollout, &why, now);
+    }
     let mut left = standings.iter().filter_map(|standing| standing.goes).peekable();
     let has_reserve = standings.iter().any(|standing| standing.held && standing.healthy);
     if !has_reserve
@@ -253,14 +260,19 @@ fn give_back(
         let why = format!("{why}; it does not return to the release before, of which no replica is healthy");
         return stop(rollout, &why, now);
     }
-    Next::Return(why.to_owned() + &older_secrets(service))
+    Next::Return(why.to_owned())
 }
 
-/// The new values of secrets that the way back undoes, which may have come beside what has failed.
-fn older_secrets(service: &Service) -> String {
-    let now = &service.spec.template.container;
-    let older = service.previous.iter().flat_map(|before| before.template.container.older_secrets(now));
-    older.map(|(name, version)| format!("; secret {name} is back at version {version}")).collect()
+/// Whether a rollback, which keeps the newest secrets, would start the failing template again.
+fn changes_only_secret_values(service: &Service) -> bool {
+    let current = &service.spec.template;
+    service.previous.as_ref().is_some_and(|previous| {
+        let mut restored = previous.template.clone();
+        restored.container.secrets.clone_from(&current.container.secrets);
+        previous.template != *current
+            && previous.template.container.mounts_same_secrets(&current.container)
+            && restored == *current
+    })
 }
 
 /// Its time is over: it ends even where a failed slot would not end it.

@@ -144,8 +144,9 @@ fn a_new_version_rolls_who_mounts_it_and_a_way_back_brings_the_old_one() {
     let second = *world.agents[&node].held.keys().find(|task| **task != first).expect("just looked");
     let told = ask(&mut world, node, second);
     assert_eq!(values(&told), ["two"]);
-    world.admin(Request::RollbackService("web".into()));
-    assert_eq!(mounted(&world), [Some(1)]);
+    let refused = world.insist(admin(), Request::RollbackService("web".into())).expect_err("nothing to undo");
+    assert!(refused.message.contains("never restores a replaced value"), "{refused}");
+    assert_eq!(mounted(&world), [Some(2)]);
     let refused = world.insist(admin(), Request::RemoveItem { kind: ItemKind::Secret, name: "db".into() });
     let refused = refused.expect_err("it is mounted");
     assert!(refused.message.contains("service \"web\" mounts it"), "{refused}");
@@ -509,4 +510,24 @@ fn a_new_value_does_not_make_an_unfinished_release_the_way_back() {
     });
     update(&mut world, "password", "another");
     assert_eq!(web(&world).previous, Some(first.spec));
+}
+
+#[test]
+fn no_rollback_or_abort_restores_a_replaced_value() {
+    use model::service::{RolloutStep, TemplateVersion};
+    let service = || "web".to_owned();
+    for undo in [
+        Request::RollbackService(service()),
+        Request::ReturnTo { service: service(), release: Some(TemplateVersion(1)), note: Box::default() },
+        Request::SteerRollout { service: service(), release: None, step: RolloutStep::Abort },
+    ] {
+        let mut world = World::new(83);
+        create(&mut world, "password", VALUE);
+        declare(&mut world, mounting(&["password"])).expect("declared");
+        world.admin(Request::Deploy { service: service(), image: "app:2".into(), note: Box::default() });
+        update(&mut world, "password", "another");
+        world.admin(undo.clone());
+        let container = &world.store(ONE).service_by_name("web").expect("declared").spec.template.container;
+        assert_eq!((&*container.image, container.secrets[0].version), ("app:1", Some(2)), "{undo:?}");
+    }
 }

@@ -152,6 +152,9 @@ pub enum Decision {
         expected: Generation,
         /// Why.
         reason: String,
+        /// See [`ReleaseNote::keeps_secrets`](crate::release::ReleaseNote::keeps_secrets).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_secrets: bool,
     },
     /// Record where a removed service leaves its directories.
     SetFormerHome {

@@ -115,6 +115,9 @@ pub enum Command {
         release: TemplateVersion,
         /// What to do.
         step: RolloutStep,
+        /// For an abort: see [`ReleaseNote::keeps_secrets`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_secrets: bool,
     },
     /// Stop the tasks, then forget the service.
     RemoveService {

@@ -90,7 +90,9 @@ impl Writer<'_> {
             Decision::SetRollout { service, expected, rollout } => {
                 self.set_rollout(*service, *expected, rollout)
             }
-            Decision::RollBack { service, expected, reason } => self.roll_back(*service, *expected, reason),
+            Decision::RollBack { service, expected, reason, keeps_secrets } => {
+                self.roll_back(*service, *expected, reason, *keeps_secrets)
+            }
             Decision::SetFormerHome { service, home } => self.set_former_home(*service, home.as_ref()),
             Decision::DropService { service, expected } => self.drop_service(*service, *expected),
             Decision::EndJob { service, expected, state, message } => {
@@ -337,9 +339,15 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn roll_back(&mut self, id: ServiceId, expected: Generation, reason: &str) -> Decided {
+    fn roll_back(
+        &mut self,
+        id: ServiceId,
+        expected: Generation,
+        reason: &str,
+        keeps_secrets: bool,
+    ) -> Decided {
         let old = self.service_at(id, expected)?;
-        self.return_to_previous(&old, reason)
+        self.return_to_previous(&old, reason, keeps_secrets)
     }
 
     fn set_former_home(&mut self, id: ServiceId, home: Option<&FormerHome>) -> Result<(), Rejection> {

@@ -1,6 +1,6 @@
 //! Secrets and configs: their versions, who mounts which, and the keys that they are sealed with.
 //!
-//! A version is kept while anything mounts it or a way back would: a rollback brings the old value back (invariant I12). What a
+//! A version is kept while anything mounts it or a way back would: a rollback brings a config's old value back (invariant I12). What a
 //! service mounts is in the state from the entry that declares it on; so nothing that runs can name a value that is not there.
 
 use std::{collections::BTreeSet, sync::Arc};

@@ -124,7 +124,9 @@ impl Writer<'_> {
             }
             Command::ScaleServices(scales) => self.scale_services(scales),
             Command::RollbackService { id, to, note } => self.rollback_service(*id, *to, note),
-            Command::SteerRollout { id, release, step } => self.steer_rollout(*id, *release, *step),
+            Command::SteerRollout { id, release, step, keeps_secrets } => {
+                self.steer_rollout(*id, *release, *step, *keeps_secrets)
+            }
             Command::RemoveService { id } => self.remove_service_of(*id),
             Command::NoteFault { task, release, message } => self.note_fault(*task, *release, message),
             Command::NoteExternal { address, problem } => self.note_external(address, problem),

@@ -79,9 +79,14 @@ impl Writer<'_> {
     }
 
     /// An automatic rollback: the declaration that failed cannot be returned to by a hasty `rollback`; by its number it can.
-    pub(super) fn return_to_previous(&mut self, old: &Service, message: &str) -> Result<(), Rejection> {
+    pub(super) fn return_to_previous(
+        &mut self,
+        old: &Service,
+        message: &str,
+        keeps_secrets: bool,
+    ) -> Result<(), Rejection> {
         let way = way_to_previous(old)?;
-        self.return_to(old, way, &ReleaseNote::default(), message);
+        self.return_to(old, way, &ReleaseNote { keeps_secrets, ..ReleaseNote::default() }, message);
         Ok(())
     }
 
@@ -118,6 +123,9 @@ impl Writer<'_> {
             // Another service has them by now, and a rollback must not fail for that.
             way.spec = with_ports(&way.spec, &old.spec.ports);
         }
+        if note.keeps_secrets {
+            way.spec = Arc::new(self.store.with_newest_secrets(&way.spec));
+        }
         let stays = migrations_that_stay(old, &way);
         let message = &format!("{message}{stays}");
         let mut service = old.clone();
@@ -147,6 +155,7 @@ impl Writer<'_> {
         id: ServiceId,
         release: TemplateVersion,
         step: RolloutStep,
+        keeps_secrets: bool,
     ) -> Outcome {
         let old = self.changeable(id)?;
         expect_newest(&old, &ReleaseNote { after: Some(release), ..ReleaseNote::default() })?;
@@ -183,10 +192,10 @@ impl Writer<'_> {
                 return Ok(self.answer(id));
             }
             (RolloutStep::Abort, RolloutState::Updating | RolloutState::AwaitingPromotion) => {
-                return self.abort(&old, &by);
+                return self.abort(&old, &by, keeps_secrets);
             }
             (RolloutStep::Abort, RolloutState::Paused) if rollout.is_unfinished() => {
-                return self.abort(&old, &by);
+                return self.abort(&old, &by, keeps_secrets);
             }
             (RolloutStep::Abort, RolloutState::RollingBack) => return Ok(self.answer(id)),
             (RolloutStep::Settle, RolloutState::Done | RolloutState::RolledBack) => {
@@ -211,9 +220,14 @@ impl Writer<'_> {
         Ok(self.answer(id))
     }
 
-    fn abort(&mut self, old: &Service, by: &str) -> Outcome {
+    fn abort(&mut self, old: &Service, by: &str, keeps_secrets: bool) -> Outcome {
         let way = Return { left: ReleaseResult::Aborted, ..way_to_previous(old)? };
-        self.return_to(old, way, &ReleaseNote::default(), &format!("aborted by {by}"));
+        self.return_to(
+            old,
+            way,
+            &ReleaseNote { keeps_secrets, ..ReleaseNote::default() },
+            &format!("aborted by {by}"),
+        );
         Ok(self.answer(old.id))
     }
 

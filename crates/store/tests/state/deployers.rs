@@ -124,7 +124,12 @@ fn nothing_but_the_image_of_the_one_service_changes() {
         ),
         (create(11, "mine", ClusterTime(u64::MAX)), "nothing else"),
         (
-            Command::SteerRollout { id: SERVICE, release: TemplateVersion(1), step: RolloutStep::Promote },
+            Command::SteerRollout {
+                id: SERVICE,
+                release: TemplateVersion(1),
+                step: RolloutStep::Promote,
+                keeps_secrets: true,
+            },
             "nothing else",
         ),
         (
@@ -152,8 +157,12 @@ fn a_way_back_that_changes_more_than_the_image_is_an_operators() {
     world.update(env);
     unwelcome(&mut world, back(None), "changes container");
     unwelcome(&mut world, back(Some(TemplateVersion(1))), "changes container");
-    let abort =
-        Command::SteerRollout { id: SERVICE, release: world.service().template, step: RolloutStep::Abort };
+    let abort = Command::SteerRollout {
+        id: SERVICE,
+        release: world.service().template,
+        step: RolloutStep::Abort,
+        keeps_secrets: true,
+    };
     unwelcome(&mut world, abort, "changes container");
     let command = deploy(&world, "reg.example/web:4");
     by_bearer(&mut world, command).outcome.expect("accepted");

@@ -136,7 +136,8 @@ fn what_only_a_way_back_would_mount_goes_after_the_release_is_settled() {
     without.template.container.secrets.clear();
     world.update(without);
     let release = world.service().template;
-    let settle = || Command::SteerRollout { id: SERVICE, release, step: RolloutStep::Settle };
+    let settle =
+        || Command::SteerRollout { id: SERVICE, release, step: RolloutStep::Settle, keeps_secrets: true };
     conflict(world.refused(settle()), "it is not over");
     let rollout =
         Rollout { state: RolloutState::Done, ..world.service().rollout.clone().expect("under way") };

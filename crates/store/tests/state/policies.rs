@@ -101,7 +101,12 @@ fn a_person_returns_only_to_what_is_allowed_today_and_a_failed_release_returns_a
     }
     let expected = world.generation();
     world
-        .decide(Decision::RollBack { service: SERVICE, expected, reason: "failed".into() })
+        .decide(Decision::RollBack {
+            service: SERVICE,
+            expected,
+            reason: "failed".into(),
+            keeps_secrets: true,
+        })
         .expect("it returns");
     assert_eq!(world.service().spec.template.container.image, "web:1");
     assert_eq!(

@@ -51,7 +51,12 @@ fn update(world: &mut World, image: &str, note: ReleaseNote) -> Result<(), Rejec
 }
 
 fn steer(step: RolloutStep) -> impl Fn(&World) -> Command {
-    move |world| Command::SteerRollout { id: SERVICE, release: world.service().template, step }
+    move |world| Command::SteerRollout {
+        id: SERVICE,
+        release: world.service().template,
+        step,
+        keeps_secrets: true,
+    }
 }
 
 #[test]
@@ -138,7 +143,12 @@ fn steps_are_taken_once_and_only_when_it_is_their_time() {
     let note = ReleaseNote { canary: Some(CanaryPolicy::default()), ..ReleaseNote::default() };
     update(&mut world, "web:2", note).expect("accepted");
     world.refused(promote(&world));
-    let stale = Command::SteerRollout { id: SERVICE, release: TemplateVersion(1), step: RolloutStep::Abort };
+    let stale = Command::SteerRollout {
+        id: SERVICE,
+        release: TemplateVersion(1),
+        step: RolloutStep::Abort,
+        keeps_secrets: true,
+    };
     world.refused(stale);
 
     let command = pause(&world);

@@ -142,7 +142,12 @@ fn an_automatic_rollback_cannot_be_undone_by_a_hasty_one() {
     let expected = world.generation();
     let reason = "slot 2 did not become healthy".to_owned();
     world
-        .decide(Decision::RollBack { service: SERVICE, expected, reason: reason.clone() })
+        .decide(Decision::RollBack {
+            service: SERVICE,
+            expected,
+            reason: reason.clone(),
+            keeps_secrets: true,
+        })
         .expect("rolls back");
     assert_eq!(world.service().spec.template.container.image, "web:1");
     assert_eq!(world.service().rollout.as_ref().map(|rollout| rollout.message.clone()), Some(reason));

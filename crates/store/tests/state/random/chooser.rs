@@ -106,7 +106,7 @@ impl Chooser<'_> {
                     RolloutStep::Abort,
                     RolloutStep::Promote,
                 ]);
-                Command::SteerRollout { id, release: newest, step }
+                Command::SteerRollout { id, release: newest, step, keeps_secrets: true }
             }
             9 if self.random.one_in(6) => Command::RemoveService { id: self.service() },
             10 => Command::PinImage {
@@ -445,9 +445,12 @@ impl Chooser<'_> {
             11 => Decision::LoseTask { id: task, expected: self.generation(at), reason: "gone".into() },
             12 => Decision::ReapTask { id: task, expected: self.generation(at) },
             13 => self.set_rollout(service),
-            14 if self.random.one_in(2) => {
-                Decision::RollBack { service, expected: self.generation(service_at), reason: "failed".into() }
-            }
+            14 if self.random.one_in(2) => Decision::RollBack {
+                service,
+                expected: self.generation(service_at),
+                reason: "failed".into(),
+                keeps_secrets: true,
+            },
             14 if self.random.one_in(2) => {
                 let vacant = (1..4).filter(|_| self.random.one_in(2)).collect();
                 Decision::KeepSlots { service, expected: self.generation(service_at), vacant }
