@@ -62,12 +62,12 @@ pub enum LoginMethodCommand {
     #[command(
         after_help = "Examples:\n  orchctl login-method set ldap --ldap ldaps://ldap.example --ca ldap-ca.pem \\\n      \
                       --user-dn \"uid={user},ou=people,dc=example\" --group-base ou=groups,dc=example \\\n      \
-                      --role admin@cn=orch-admins,ou=groups,dc=example --role viewer@*\n  \
+                      --role admin@cn=orch-admins,ou=groups,dc=example\n  \
                       orchctl login-method set ad --ldap ldaps://dc1.example --search-base dc=example \\\n      \
                       --search-filter \"(sAMAccountName={user})\" --bind-dn cn=orch,ou=services,dc=example --bind-password-stdin \\\n      \
                       --role team:app=mx@cn=mx,ou=groups,dc=example < password\n  \
                       orchctl login-method set sso --oidc https://sso.example/realms/site --client-id orch --scope profile \\\n      \
-                      --role admin@/orch-admins --role viewer@*"
+                      --role admin@/orch-admins --role team:app=mx@/mx"
     )]
     Set(Box<LoginMethodSet>),
     /// List login methods

@@ -11,12 +11,10 @@ use super::ListFlags;
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Make a user with a certificate, and write the context that the person imports
-    #[command(
-        after_help = "Examples:\n  orchctl user create ann --role team:ispyb --role viewer --ttl 7d\n  \
+    #[command(after_help = "Examples:\n  orchctl user create ann --role team:ispyb --ttl 7d\n  \
                             orchctl user create ci-mx --role team:app=mx --out ci-mx.toml\n  \
                             orchctl user create id23 --role beamline:beamline=id23-1\n\n\
-                            The person then: orchctl context import ann.context.toml"
-    )]
+                            The person then: orchctl context import ann.context.toml")]
     Create(UserCreate),
     /// List users
     Ls(ListFlags),

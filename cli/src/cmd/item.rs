@@ -62,6 +62,11 @@ pub async fn config(session: &Session, command: ConfigCommand) -> Result<Code, F
         ConfigCommand::Ls(flags) => list(session, kind, &flags).await,
         ConfigCommand::Inspect { name, value } => {
             let view = view(&session.client()?, kind, name).await?;
+            if value && view.hidden {
+                let name = &view.spec.name;
+                let message = format!("you may not read config \"{name}\"; ask its team to share it");
+                return Err(Failure::new(Code::DENIED, message));
+            }
             if value {
                 let value = view.value.as_ref().ok_or_else(|| {
                     Failure::error(

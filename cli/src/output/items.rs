@@ -55,6 +55,7 @@ pub fn item(view: &ItemView) -> String {
     match (&view.value, spec.kind) {
         (Some(value), _) => lines.push(format!("\n{}", String::from_utf8_lossy(value.reveal()).trim_end())),
         (None, ItemKind::Secret) => lines.push("\nNobody can read its value back.".into()),
+        (None, ItemKind::Config) if view.hidden => lines.push("\nOnly its team can read the value.".into()),
         (None, ItemKind::Config) => {}
     }
     lines.join("\n")

@@ -183,7 +183,7 @@ pub fn with_new_secret(service: &mut Service) -> ItemView {
         same_as_newest: false,
     };
     let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
-    ItemView { spec, versions: vec![newest], created: at, updated: at, value: None }
+    ItemView { spec, versions: vec![newest], created: at, updated: at, value: None, hidden: false }
 }
 
 pub fn changed() -> Response {

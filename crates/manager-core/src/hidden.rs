@@ -1,7 +1,8 @@
-//! What of an answer is for some readers only: the values of environment variables, where passwords
-//! lie, are shown to those who may change what has them. Everybody else reads the names. The same
-//! holds for passwords of mounts and paths of webhooks. What messages quote of a container's output
-//! is shown to those who may read its logs.
+//! Filters every response by the caller's roles.
+//!
+//! Teams and beamlines get the [redacted](crate::redact) view of other teams' objects. Viewers read
+//! all declarations, but not the values of variables, the passwords of mounts or the contents of
+//! configs. Only admins read the paths of webhooks.
 
 use std::sync::Arc;
 
@@ -10,13 +11,11 @@ use model::{
     alert::AlertView,
     container::ContainerSpec,
     cron::Cron,
-    event::{Event, EventKind},
-    hidden::{HIDDEN, hide_output},
+    hidden::HIDDEN,
     identity::Identity,
     release::Release,
-    request::{NodeView, Response, ServiceView, Waiting},
+    request::{ItemView, Response, ServiceView},
     service::{Service, ServiceSpec, TaskTemplate},
-    task::Task,
     validate::DOCKER_LABEL,
 };
 use store::Store;
@@ -24,14 +23,15 @@ use store::Store;
 use crate::{
     access::{Person, roles},
     deployer::narrowed,
+    redact::Redactor,
 };
 
 /// An answer as an identity may read it. Whatever holds a declaration passes here.
 pub(crate) fn shown_to(store: &Store, identity: &Identity, mut response: Response) -> Response {
     let roles = roles(store, identity).unwrap_or_default();
     let person = Person { store, identity, roles: &roles };
-    if let Some(reader) = Reader::of(&person) {
-        reader.answer(&mut response);
+    if let Some(redactor) = Redactor::of(&person) {
+        redactor.response(&mut response);
     }
     let sees_all = || person.is(&UserRole::Admin) || matches!(identity, Identity::Manager(_));
     match response {
@@ -52,6 +52,9 @@ pub(crate) fn shown_to(store: &Store, identity: &Identity, mut response: Respons
             others.for_each(conceal_cron);
             Response::Crons(crons)
         }
+        Response::Item(view) if view.value.is_some() && !person.has_item(&view.spec) => {
+            Response::Item(Box::new(ItemView { value: None, hidden: true, ..*view }))
+        }
         Response::Alerts(mut views) if !sees_all() => {
             views.iter_mut().for_each(conceal_alert);
             Response::Alerts(views)
@@ -67,88 +70,10 @@ pub(crate) fn shown_to(store: &Store, identity: &Identity, mut response: Respons
 }
 
 /// Why something is as it is, as an identity may read it.
-pub(crate) fn explained_to(store: &Store, identity: &Identity, of: &str, sentences: &mut [String]) {
+pub(crate) fn explained_to(store: &Store, identity: &Identity, of: &str, sentences: &mut Vec<String>) {
     let roles = roles(store, identity).unwrap_or_default();
-    if let Some(reader) = Reader::of(&Person { store, identity, roles: &roles }) {
-        sentences.iter_mut().for_each(|sentence| reader.message(of, sentence));
-    }
-}
-
-/// A user who may read the logs of some services only.
-struct Reader<'a>(&'a Person<'a>);
-
-impl<'a> Reader<'a> {
-    /// A pipeline asks about its own service only, and has to say why its release has failed.
-    fn of(person: &'a Person<'a>) -> Option<Self> {
-        let is_user = !matches!(person.identity, Identity::Manager(_) | Identity::Deployer { .. });
-        (is_user && !person.reads_all_logs()).then_some(Self(person))
-    }
-
-    fn answer(&self, response: &mut Response) {
-        let node = |view: &mut NodeView| view.tasks.iter_mut().for_each(|task| self.task(task));
-        match response {
-            Response::Services(rows) => rows.iter_mut().for_each(|row| self.service(&mut row.service)),
-            Response::Service(view) => {
-                self.service(&mut view.service);
-                view.tasks.iter_mut().for_each(|task| self.task(task));
-            }
-            Response::Tasks(rows) => rows.iter_mut().for_each(|row| self.task(&mut row.task)),
-            Response::Nodes(views) => views.iter_mut().for_each(node),
-            Response::Node(view) => node(view),
-            Response::Crons(crons) => {
-                for Cron { spec, runs, .. } in crons {
-                    runs.iter_mut().for_each(|run| self.message(&spec.name, &mut run.message));
-                }
-            }
-            Response::Status(status) => status.waiting.iter_mut().for_each(|it| self.waiting(it)),
-            Response::Events(events) => events.iter_mut().for_each(|event| self.event(event)),
-            _ => {}
-        }
-    }
-
-    fn service(&self, service: &mut Service) {
-        let Service { id, rollout, job, releases, .. } = service;
-        let rollout = rollout.iter_mut().map(|rollout| &mut rollout.message);
-        let job = job.iter_mut().map(|job| &mut job.message);
-        let releases = releases.iter_mut().filter(|release| !release.message.is_empty());
-        for message in rollout.chain(job).chain(releases.map(|it| &mut Arc::make_mut(it).message)) {
-            self.message(*id, message);
-        }
-    }
-
-    fn task(&self, Task { id, observed, .. }: &mut Task) {
-        let attempts = observed.attempts.iter_mut().map(|attempt| &mut attempt.exit);
-        let exits = attempts.chain(observed.exit.as_deref_mut()).map(|exit| &mut exit.message);
-        exits.chain([&mut observed.message]).for_each(|message| self.message(*id, message));
-    }
-
-    fn waiting(&self, waiting: &mut Waiting) {
-        let of = match waiting.subject() {
-            ("service" | "job" | "cron", name) => name.to_owned(),
-            // Whoever lists volumes reads why a backup has failed.
-            ("volume", _) => return,
-            _ => String::new(),
-        };
-        self.message(of, &mut waiting.why);
-    }
-
-    fn event(&self, Event { kind, message, .. }: &mut Event) {
-        match kind {
-            EventKind::Task { id, .. } if self.0.store.task(*id).is_some() => self.message(*id, message),
-            EventKind::Task { service, .. }
-            | EventKind::Rollout { service, .. }
-            | EventKind::Service { id: service, .. } => self.message(*service, message),
-            _ => hide_output(message),
-        }
-    }
-
-    /// Rights are looked up only for the few messages that quote something.
-    fn message(&self, of: impl ToString, message: &mut String) {
-        let mut shown = message.clone();
-        hide_output(&mut shown);
-        if shown != *message && !self.0.reads_logs(&of.to_string()) {
-            *message = shown;
-        }
+    if let Some(redactor) = Redactor::of(&Person { store, identity, roles: &roles }) {
+        redactor.explanation(of, sentences);
     }
 }
 

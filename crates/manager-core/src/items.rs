@@ -402,6 +402,7 @@ impl Manager {
             created: item.created,
             updated: item.updated,
             value: None,
+            hidden: false,
         }
     }
 

@@ -59,6 +59,7 @@ mod pulls;
 mod query;
 mod records;
 pub mod recover;
+mod redact;
 pub mod registries;
 mod release;
 pub mod replace;

@@ -129,6 +129,11 @@ impl ContainerSpec {
         check || !self.probes.is_empty()
     }
 
+    /// Whether this is the incomplete view that other teams get, which must not be applied or compared.
+    pub fn is_redacted(&self) -> bool {
+        self.command == [HIDDEN]
+    }
+
     /// Whether both mount the same secrets in the same way, in whichever versions.
     pub fn mounts_same_secrets(&self, other: &Self) -> bool {
         let unversioned = |mount: &FileMount| FileMount { version: None, ..mount.clone() };

@@ -1,5 +1,5 @@
 //! Secrets and configs: named values in versions, mounted as files into containers. Both are items; what a secret's value is
-//! nobody is told but the nodes that run what mounts it, a config's value is shown to whoever may read.
+//! nobody is told but the nodes that run what mounts it, a config's value is shown to whoever may mount it.
 //!
 //! A service names an item; the leader writes the version beside it. So a template's contents never change: a new version of an
 //! item is a release of the services that mount it, and a rollback restores a config's old version, never a secret's.
@@ -33,7 +33,7 @@ pub const MAX_ALL_VALUES: usize = 64 << 20;
 pub enum ItemKind {
     /// Nobody reads it back.
     Secret,
-    /// Shown to whoever may read.
+    /// Shown to whoever may mount it.
     Config,
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     declared::{Declaration, Declared},
-    hidden::concealed_option,
+    hidden::{HIDDEN, concealed_option},
     id::{NodeId, ServiceId},
     problems::{Problems, labels},
     sealed::Clear,
@@ -385,6 +385,9 @@ impl Declaration for VolumeSpec {
                 problems.line("backup.schedule", schedule, MAX_SCHEDULE);
             }
             problems.line("backup.zone", zone, MAX_SCHEDULE);
+            problems.ensure(hook.iter().chain(verify).all(|command| command != HIDDEN), "backup", || {
+                format!("{HIDDEN} stands for a command that you may not see; write the command")
+            });
             if let Some(hook) = hook {
                 problems.line("backup.hook", hook, MAX_HOOK);
             }

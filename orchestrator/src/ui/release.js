@@ -42,7 +42,7 @@ function draw({ of, seen, told, isCurrent }) {
   ];
   const rows = changes(before, declaration);
   const isHidden = leaves(declaration).some(([, value]) => value.includes("(hidden)"));
-  const nothing = isHidden ? "Nothing that you may see: values of variables and passwords are hidden." : "Nothing: it replaced all replicas.";
+  const nothing = isHidden ? "Nothing that you may see: parts of the declaration are hidden." : "Nothing: it replaced all replicas.";
   return [
     h("h1", {}, h("a", { href: `#/services/${encodeURIComponent(name)}` }, name), `, release ${number} `, image(declaration.template.container.image)),
     h("dl", {}, facts.filter(([, value]) => value).map(([term, value]) => h("div", {}, h("dt", {}, term), h("dd", {}, value)))),

@@ -31,6 +31,7 @@ mod stack_edits;
 mod stack_ports;
 #[cfg(test)]
 mod stack_prunes;
+mod teams;
 mod tokens;
 mod trust;
 mod units;

@@ -67,7 +67,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
 async fn may_update(client: &Client, spec: &ServiceSpec) -> Result<(), Failure> {
     let container = &spec.template.container;
     let is_concealed = container.mounts.iter().any(|mount| mount.source.is_concealed());
-    if is_concealed || container.env.values().any(|value| value == HIDDEN) {
+    if container.is_redacted() || is_concealed || container.env.values().any(|value| value == HIDDEN) {
         let question = Request::CanI { verb: Verb::Update, object: Some(spec.name.clone()) };
         let Verdict { allowed, reason } = client.ask(question).await?;
         if !allowed {

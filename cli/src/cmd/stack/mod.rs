@@ -321,6 +321,15 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool, shown: ShowValu
     // No refusal: a pipeline may make them between this and the deployment.
     present.lacking(stack).into_iter().chain(present.late_labels(stack)).for_each(output::warn);
     present.left_volumes(stack).into_iter().for_each(output::warn);
+    let jobs = present.crons.iter().map(|cron| (&cron.name, &cron.job));
+    let mut specs = present.services.iter().map(|known| (&known.spec.name, &known.spec)).chain(jobs);
+    let is_other_teams =
+        |spec: &ServiceSpec| spec.template.container.is_redacted() && plan::is_of(&stack.name, &spec.labels);
+    if let Some((name, _)) = specs.find(|(_, spec)| is_other_teams(spec)) {
+        let message =
+            format!("\"{name}\" belongs to another team; comparing it takes that team's role or viewer");
+        return Err(Failure::new(Code::DENIED, message));
+    }
     for known in &mut present.services {
         if let Some(declared) = stack.services.iter().find(|spec| spec.name == known.spec.name) {
             assume_hidden(&declared.name, Arc::make_mut(&mut known.spec), declared);
@@ -553,7 +562,7 @@ async fn drift(session: &Session, stack: &str, shown: ShowValues) -> Result<Code
         let service = view.service;
         let container = &service.spec.template.container;
         let is_concealed = container.mounts.iter().any(|mount| mount.source.is_concealed());
-        if is_concealed || container.env.values().any(|value| value == HIDDEN) {
+        if container.is_redacted() || is_concealed || container.env.values().any(|value| value == HIDDEN) {
             let name = &service.spec.name;
             let message = format!("service {name} can be compared only by those who may see its environment");
             return Err(Failure::new(Code::DENIED, message));

@@ -13,10 +13,11 @@ use model::{
     cron::{Cron, cron_of_scheduled},
     id::MemberId,
     identity::{Identity, Role},
-    item::ItemKind,
+    item::{ItemKind, ItemSpec},
     node::Node,
     request::{ApiError, ErrorCode, NodeChange, Request},
     service::{Service, ServiceSpec, TemplateVersion},
+    share::Resource,
     task::Task,
 };
 use store::{Access, Owner, Store};
@@ -305,6 +306,25 @@ impl<'a> Person<'a> {
             _ => return self.store.cron_by_name(of).is_some_and(|cron| self.may_change_cron(cron)),
         };
         service.is_some_and(|service| self.may_change(service)) || (is_placed && self.logs(of).is_ok())
+    }
+
+    /// Whether the logs of a task may be read. Unlike `reads_logs`, it resolves no name.
+    pub(crate) fn reads_logs_of_task(&self, task: &Task) -> bool {
+        self.store.service(task.service).is_some_and(|service| self.may_change(service))
+            || task.node.and_then(|node| self.store.node(node)).is_some_and(|node| self.watches(node))
+    }
+
+    /// Whether a resource belongs to one of the caller's teams.
+    pub(crate) fn has_resource(&self, resource: &Resource) -> bool {
+        self.operates() || self.store.owners(resource).into_iter().any(|owner| self.has(owner))
+    }
+
+    /// Whether a secret or config belongs to one of the caller's teams, or is shared with one.
+    pub(crate) fn has_item(&self, spec: &ItemSpec) -> bool {
+        let share = self.store.share(&Resource::new(spec.kind, &spec.name));
+        self.operates()
+            || self.has(Owner::of_item(spec))
+            || share.is_some_and(|share| self.scopes().any(|team| share.is_with(team)))
     }
 
     pub(crate) fn is(&self, role: &UserRole) -> bool {

@@ -23,6 +23,7 @@ mod policies;
 mod ports;
 mod previews;
 mod priorities;
+mod redaction;
 mod reenrol;
 mod registries;
 mod replacement;

@@ -18,7 +18,7 @@ use model::{
 
 use crate::world::{CSR, ONE, World, admin, spec};
 
-fn create(world: &mut World, name: &str, roles: &[&str]) -> Identity {
+pub fn create(world: &mut World, name: &str, roles: &[&str]) -> Identity {
     let roles = roles.iter().map(|role| role.parse().expect("a role")).collect();
     let spec = UserSpec { name: name.into(), roles, life: Duration::from_secs(3_600) };
     match world.admin(Request::CreateUser(spec)) {
@@ -310,7 +310,7 @@ fn what_a_probe_has_printed_is_shown_to_those_who_may_read_the_logs() {
         ];
         let told = reads.map(|read| format!("{:?}", world.insist(identity.clone(), read)));
         for told in told.iter().chain([&format!("{:?}", world.replies[&watch])]) {
-            assert!(told.contains("its liveness probe says: mysql: ended with 1: "), "{told}");
+            assert_eq!(told.contains("its liveness probe says: mysql"), sees, "{identity}: {told}");
             assert_eq!(told.contains("hunter2"), sees, "{identity}: {told}");
         }
     }

@@ -644,6 +644,9 @@ pub struct ItemView {
     /// The newest value, of a config that was asked for by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Clear>,
+    /// The config's value is left out because the caller may not read it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hidden: bool,
 }
 
 /// A version of a secret or config as it is shown.

@@ -206,6 +206,11 @@ pub(super) fn words(problems: &mut Problems, path: &str, words: &[String]) {
     problems.ensure(words.iter().all(|word| !word.contains('\0')), path, || {
         "a word may not contain a zero byte".into()
     });
+    problems.ensure(words != [HIDDEN], path, || {
+        format!(
+            "{HIDDEN} marks an incomplete view of another team's service; ask that team for the declaration"
+        )
+    });
     let is_command = path.ends_with(".command");
     problems.ensure(!is_command || words.first().is_none_or(|word| !word.is_empty()), path, || {
         "the first word names the program; leave the list out for the image's own".into()

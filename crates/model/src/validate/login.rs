@@ -36,7 +36,7 @@ pub(super) fn method(problems: &mut Problems, spec: &LoginMethodSpec, password: 
         format!("{:?}; a login holds for 1 s to 12 hours", spec.life)
     });
     problems.ensure(!spec.rules.is_empty(), "rules", || {
-        "nobody would be let in: --role ROLE@GROUP, such as viewer@*".into()
+        "nobody would be let in: --role ROLE@GROUP, such as admin@cn=admins,dc=example".into()
     });
     problems.at_most(spec.rules.len(), MAX_RULES, "rules", "rules");
     for (place, rule) in spec.rules.iter().enumerate() {

@@ -1,0 +1,118 @@
+//! Status messages about other teams' objects.
+//!
+//! Engines, probes and hooks write them, and they can quote anything that was declared or printed.
+//! So a message is hidden as a whole from callers who may not read the logs of its subject.
+
+use std::sync::Arc;
+
+use model::{
+    event::{Event, EventKind, ObjectChange, ServiceChange},
+    hidden::{HIDDEN, hide_output},
+    request::{PolicyVerdict, Waiting},
+    service::Service,
+    share::ResourceKind,
+    task::Task,
+};
+
+use super::Redactor;
+
+impl Redactor<'_> {
+    /// Redacts the answer to `why`.
+    pub(crate) fn explanation(&self, of: &str, sentences: &mut Vec<String>) {
+        let (person, store) = (self.person, self.person.store);
+        let cron = store.cron_by_name(of);
+        let is_workload =
+            cron.is_some() || store.resolve_service(of).is_ok() || store.resolve_task(of).is_ok();
+        if !is_workload {
+            sentences.iter_mut().for_each(hide_output);
+        } else if !person.reads_logs(of) || cron.is_some_and(|cron| !person.may_change_cron(cron)) {
+            *sentences =
+                vec![format!("\"{of}\" belongs to another team; orchctl ps shows the states of its tasks")];
+        }
+    }
+
+    pub(super) fn service_messages(&self, service: &mut Service) {
+        if self.person.reads_logs(&service.id.to_string()) {
+            return;
+        }
+        let Service { rollout, job, releases, .. } = service;
+        rollout.iter_mut().for_each(|rollout| hide(&mut rollout.message));
+        job.iter_mut().for_each(|job| hide(&mut job.message));
+        releases.iter_mut().for_each(|release| hide(&mut Arc::make_mut(release).message));
+    }
+
+    pub(super) fn task(&self, task: &mut Task) {
+        if self.person.reads_logs_of_task(task) {
+            return;
+        }
+        let Task { observed, pending, faulted, .. } = task;
+        let attempts = observed.attempts.iter_mut().map(|attempt| &mut attempt.exit);
+        attempts.chain(observed.exit.as_deref_mut()).for_each(|exit| hide(&mut exit.message));
+        hide(&mut observed.message);
+        faulted.iter_mut().for_each(|fault| hide(&mut fault.message));
+        if let Some(pending) = pending {
+            hide(&mut pending.message);
+            pending.filters.clear();
+        }
+    }
+
+    pub(super) fn waiting(&self, waiting: &mut Waiting) {
+        let is_readable = match waiting.subject() {
+            ("service" | "job", name) => self.person.reads_logs(name),
+            ("cron", name) => self.owns_cron(name),
+            ("volume", name) => self.owns(ResourceKind::Volume, name),
+            _ => return hide_output(&mut waiting.why),
+        };
+        if !is_readable {
+            hide(&mut waiting.why);
+        }
+    }
+
+    pub(super) fn event(&self, Event { kind, message, .. }: &mut Event) {
+        let (person, store) = (self.person, self.person.store);
+        let is_readable = match kind {
+            _ if message.is_empty() => return,
+            EventKind::Task { id, service, .. } => match store.task(*id) {
+                Some(task) => person.reads_logs_of_task(task),
+                None => person.reads_logs(&service.to_string()),
+            },
+            EventKind::Rollout { service, .. } => person.reads_logs(&service.to_string()),
+            // The state machine composes all but those of rollbacks from names and numbers.
+            EventKind::Service { id, change, .. } => {
+                *change != ObjectChange::Updated
+                    || ServiceChange::of(message).is_some()
+                    || person.reads_logs(&id.to_string())
+            }
+            _ => return hide_output(message),
+        };
+        if !is_readable {
+            hide(message);
+        }
+    }
+
+    /// A breach quotes the declaration; the name of its rule stays.
+    pub(super) fn policy_verdict(&self, verdict: &mut PolicyVerdict) {
+        let is_own = match verdict.what.split_once(' ') {
+            Some(("service", name)) => {
+                self.person.store.service_by_name(name).is_some_and(|it| self.person.may_change(it))
+            }
+            Some(("cron", name)) => self.owns_cron(name),
+            // Sums of quotas.
+            _ => true,
+        };
+        for breach in verdict.refusal.breaches.iter_mut().filter(|_| !is_own) {
+            hide(&mut breach.message);
+            hide(&mut breach.ask);
+        }
+    }
+
+    fn owns_cron(&self, name: &str) -> bool {
+        self.person.store.cron_by_name(name).is_some_and(|cron| self.person.may_change_cron(cron))
+    }
+}
+
+pub(super) fn hide(message: &mut String) {
+    if !message.is_empty() {
+        HIDDEN.clone_into(message);
+    }
+}

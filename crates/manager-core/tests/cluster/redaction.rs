@@ -1,0 +1,207 @@
+//! Other teams see names and states only: a password is planted in every text field that is no name.
+
+use std::collections::BTreeMap;
+
+use model::{
+    cluster::{Object, ObjectKind},
+    container::{Healthcheck, Mount, MountSource},
+    cron::CronSpec,
+    hook::Hook,
+    identity::Identity,
+    item::{FileMount, ItemKind, ItemSpec},
+    job::JobPolicy,
+    network::NetworkSpec,
+    policy::PolicySpec,
+    probe::{Check, Diagnosis, DiagnosisBy, HttpCheck, Probe},
+    request::{ErrorCode, Request, Response, TaskFilter},
+    route::{HttpPort, IngressPort},
+    runtime::LogDriver,
+    sealed::Clear,
+    service::{ReleaseNote, RestartPolicy, ServiceSpec},
+    session::{AgentMessage, TaskReport},
+    share::ShareSpec,
+    task::{Observed, TaskState},
+    volume::{BackupPlan, VolumeSpec},
+};
+
+use crate::{
+    users,
+    world::{ONE, World, admin, spec, told},
+};
+
+const PASSWORD: &str = "hunter2";
+
+fn planted() -> BTreeMap<String, String> {
+    [("note".into(), PASSWORD.into())].into()
+}
+
+fn labels() -> BTreeMap<String, String> {
+    [("app", "shop"), ("note", PASSWORD), (PASSWORD, "key")].map(|(k, v)| (k.into(), v.into())).into()
+}
+
+fn words() -> Vec<String> {
+    vec![PASSWORD.into()]
+}
+
+fn mount(source: MountSource, target: &str) -> Mount {
+    Mount { source, target: format!("/{target}/{PASSWORD}"), read_only: false, cache: false, shared: false }
+}
+
+fn job() -> ServiceSpec {
+    let mut spec = ServiceSpec { labels: labels(), ..spec("shop", 1) };
+    let container = &mut spec.template.container;
+    let path = format!("/{PASSWORD}");
+    (container.command, container.args) = (words(), words());
+    (container.env, container.labels) = (planted(), planted());
+    (container.user, container.hostname) = (Some(PASSWORD.into()), Some(PASSWORD.into()));
+    container.workdir = Some(path.clone());
+    container.mounts = vec![mount(MountSource::Bind(format!("/srv{path}")), "bind")];
+    container.configs = vec![FileMount { name: "conf".into(), target: Some(path), ..FileMount::default() }];
+    container.runtime.dns_search = words();
+    container.runtime.hosts = [(PASSWORD.into(), "192.0.2.1".into())].into();
+    let options = [("tag".into(), PASSWORD.into())].into();
+    container.runtime.log_driver = Some(LogDriver { name: "syslog".into(), options });
+    spec
+}
+
+fn service() -> ServiceSpec {
+    let mut spec = job();
+    let container = &mut spec.template.container;
+    let test = vec!["CMD".into(), PASSWORD.into()];
+    container.healthcheck = Some(Healthcheck { test, ..Healthcheck::default() });
+    let http =
+        HttpCheck { port: 80, path: format!("/{PASSWORD}"), headers: planted(), ..HttpCheck::default() };
+    container.probes.readiness = Some(Probe::of(Check::Http(http)));
+    container.probes.liveness = Some(Probe::of(Check::Exec(words())));
+    container.probes.diagnosis =
+        Some(Diagnosis { by: DiagnosisBy::Exec(words()), within: Default::default() });
+    container.mounts.push(mount(MountSource::Volume("data".into()), "volume"));
+    let options = [("share".into(), PASSWORD.into())].into();
+    container
+        .mounts
+        .push(mount(MountSource::Remote { name: "nas".into(), driver: "smb".into(), options }, "nas"));
+    spec.update.pre_deploy = Some(Hook { command: words(), ..Hook::default() });
+    let http = Some(HttpPort { log_mask: words(), ..HttpPort::default() });
+    spec.ports = vec![IngressPort { published: 8080, target: 80, http, proxy_protocol: false }];
+    spec
+}
+
+/// A cluster in which team `app=shop` has one object of each kind, a failing task and a release under way.
+fn world() -> (World, Identity) {
+    let mut world = World::new(1);
+    let node = world.join_node();
+    let owner = users::create(&mut world, "ann", &["team:app=shop"]);
+    for kind in [ItemKind::Config, ItemKind::Secret] {
+        let spec = ItemSpec { kind, name: "conf".into(), labels: labels(), template: false };
+        world.admin(Request::CreateItem { spec, value: Clear::new(PASSWORD) });
+    }
+    world.admin(Request::CreateNetwork(NetworkSpec {
+        name: "back".into(),
+        labels: labels(),
+        ..NetworkSpec::default()
+    }));
+    let created = world.insist(admin(), Request::CreateService(service().into()));
+    created.unwrap_or_else(|error| panic!("{}", told(&error)));
+    let mut job = ServiceSpec { job: Some(JobPolicy::default()), ..job() };
+    job.template.restart = RestartPolicy::retries(0);
+    let cron = CronSpec {
+        name: "sync".into(),
+        schedule: "1 1 1 1 *".into(),
+        job: job.into(),
+        ..CronSpec::default()
+    };
+    world.admin(Request::SetCron(cron.into()));
+    world.until("the task runs", |world| world.agents[&node].running() == 1);
+
+    let plan =
+        BackupPlan { hook: Some(PASSWORD.into()), verify: Some(PASSWORD.into()), ..BackupPlan::default() };
+    let (name, service) = ("data".into(), "shop".into());
+    let volume = VolumeSpec { name, service, labels: labels(), backup: Some(plan), ..VolumeSpec::default() };
+    world.admin(Request::put(Object::Volume(volume.into())));
+    let task = *world.agents[&node].held.keys().next().expect("a task");
+    let (state, message) = (TaskState::CrashLoop, format!("exec: {PASSWORD}: executable file not found"));
+    let observed = Observed { state, attempt: 1, message, ..Observed::default() };
+    world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
+    world.until("the task fails", |world| {
+        world.store(ONE).task(task).is_some_and(|it| it.observed.state == state)
+    });
+    let note = Box::new(ReleaseNote { job: PASSWORD.into(), ..ReleaseNote::default() });
+    world.admin(Request::Deploy { service: "shop".into(), image: "app:2".into(), note });
+    (world, owner)
+}
+
+fn reads() -> Vec<Request> {
+    let mut policy = PolicySpec { name: "no-binds".into(), ..PolicySpec::default() };
+    policy.forbid.binds = vec!["/srv".into()];
+    vec![
+        Request::ListServices,
+        Request::GetService("shop".into()),
+        Request::GetEndpoints("shop".into()),
+        Request::ListTasks(TaskFilter { all: true, ..TaskFilter::default() }),
+        Request::ListNodes,
+        Request::ListCrons,
+        Request::ListNetworks,
+        Request::GetNetwork("back".into()),
+        Request::List(ObjectKind::Volume),
+        Request::ListItems(ItemKind::Secret),
+        Request::ListItems(ItemKind::Config),
+        get_config(),
+        Request::GetStatus,
+        Request::Explain("shop".into()),
+        Request::Explain("shop.1".into()),
+        Request::CheckPolicies { with: Some(policy.into()), ownership: false },
+    ]
+}
+
+fn get_config() -> Request {
+    Request::GetItem { kind: ItemKind::Config, name: "conf".into() }
+}
+
+#[test]
+fn other_teams_read_no_planted_password() {
+    let (mut world, owner) = world();
+    let team = users::create(&mut world, "eve", &["team:app=mx"]);
+    let beamline = users::create(&mut world, "joe", &["beamline:line=id23"]);
+    for (reader, is_owner) in [(owner, true), (team, false), (beamline, false)] {
+        for request in reads() {
+            let response = format!("{:?}", world.insist(reader.clone(), request.clone()).expect("readable"));
+            assert_eq!(response.contains(PASSWORD), is_owner, "{reader}, {request:?}: {response}");
+        }
+        let watch = Request::Watch { after: Some(Default::default()), until: None };
+        let watch = world.ask(ONE, reader.clone(), None, watch);
+        world.until("the events arrive", |world| world.replies.get(&watch).is_some_and(|it| it.len() > 1));
+        let events = format!("{:?}", world.replies[&watch]);
+        assert_eq!(events.contains(PASSWORD), is_owner, "{reader}: {events}");
+    }
+}
+
+#[test]
+fn a_config_is_read_by_those_who_may_mount_it() {
+    let (mut world, owner) = world();
+    let guest = users::create(&mut world, "eve", &["team:app=mx"]);
+    let viewer = users::create(&mut world, "vic", &["viewer"]);
+    let reads = |world: &mut World, reader: &Identity| match world.insist(reader.clone(), get_config()) {
+        Ok(Response::Item(view)) => view.value == Some(Clear::new(PASSWORD)),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!([&owner, &guest, &viewer].map(|reader| reads(&mut world, reader)), [true, false, false]);
+    let with = vec!["team:app=mx".parse().expect("a role")];
+    world.admin(Request::put(Object::Share(ShareSpec { name: "config/conf".into(), with })));
+    assert!(reads(&mut world, &guest));
+}
+
+#[test]
+fn a_redacted_service_shows_its_names_and_cannot_be_applied() {
+    let mut world = World::new(2);
+    users::create(&mut world, "ann", &["team:app=shop"]);
+    let other = users::create(&mut world, "eve", &["team:app=mx"]);
+    world.admin(Request::CreateService(ServiceSpec { labels: labels(), ..spec("shop", 1) }.into()));
+    let Ok(Response::Service(view)) = world.insist(other, Request::GetService("shop".into())) else {
+        panic!("no service")
+    };
+    let (expected, spec) = (view.service.generation, view.service.spec);
+    assert_eq!(spec.labels, [("app".into(), "shop".into())].into());
+    assert_eq!(spec.template.container.image, "app:1");
+    let update = Request::UpdateService { service: "shop".into(), expected, spec };
+    assert_eq!(world.insist(admin(), update).expect_err("incomplete").code, ErrorCode::Invalid);
+}
