@@ -115,8 +115,7 @@ pub fn init(args: &InitArgs) -> Result<()> {
     dir.write_identity(&MemberIdentity::new(cluster, member, &args.name, &address, Vec::new()))?;
 
     let admin_key = KeyAndCsr::generate()?;
-    let admin = Identity::Operator { name: "admin".into(), role: Role::Admin };
-    let admin_certificate = issue(&admin_key, admin, ADMIN_LIFE, 1)?;
+    let admin_certificate = issue(&admin_key, Identity::init_admin(), ADMIN_LIFE, 1)?;
     let context = AdminContext {
         name: args.name.clone(),
         cluster,

@@ -24,4 +24,6 @@ pub enum AuthorityCommand {
         #[arg(long)]
         leave_behind: bool,
     },
+    /// Revoke the admin certificate that `orch-manager init` issued, and its renewals. Run it as another admin
+    RevokeInit,
 }

@@ -35,6 +35,11 @@ pub async fn run(session: &Session, command: AuthorityCommand) -> Result<Code, F
         }
         AuthorityCommand::Rotate { wait } => rotate(session, &client, &wait).await?,
         AuthorityCommand::Finish { leave_behind } => finish(session, &client, leave_behind).await?,
+        AuthorityCommand::RevokeInit => {
+            client.change(Request::RevokeInitCertificate).await?;
+            let revoked = serde_json::json!({ "revoked": "init" });
+            session.print(&revoked, || "the certificate of orch-manager init is revoked".to_owned());
+        }
     }
     Ok(Code::DONE)
 }

@@ -338,6 +338,7 @@ impl Manager {
             }
             Request::CreateUser(spec) => Command::CreateUser { id: UserId(self.next_id()), spec },
             Request::UpdateUser { user, change } => self.update_user(&user, change)?,
+            Request::RevokeInitCertificate => crate::users::revoke_init_certificate(identity)?,
             Request::RemoveUser(user) => self.remove_user(&user)?,
             Request::CertifyUser { user, csr } => {
                 return self.certify_user(handle, identity, &user, csr).map(Work::Issue);

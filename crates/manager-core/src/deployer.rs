@@ -76,6 +76,7 @@ fn need(request: &Request) -> Need<'_> {
         Request::CreateUser(_)
         | Request::UpdateUser { .. }
         | Request::RemoveUser(_)
+        | Request::RevokeInitCertificate
         | Request::CertifyUser { .. } => Need::Never("make, change or remove users"),
         Request::ListUsers => Need::Never("list users"),
         Request::Whoami => Need::Nothing,

@@ -50,6 +50,7 @@ impl Manager {
     pub(crate) fn hold(&mut self, handle: u64, identity: &Identity, request: &Request) -> bool {
         // Policies may forbid commands to admins too.
         let held = matches!(request, Request::Exec { .. })
+            || identity.is_init_admin()
             || matches!(
                 identity,
                 Identity::Deployer { .. } | Identity::User { .. } | Identity::Service { .. }

@@ -23,6 +23,17 @@ use crate::{
     proposal::{Purpose, Subject},
 };
 
+/// # Errors
+/// The caller would revoke its own certificate. Requiring another admin proves that one can log in.
+pub(crate) fn revoke_init_certificate(caller: &Identity) -> Result<Command, ApiError> {
+    if caller.is_init_admin() {
+        let message = "the certificate of orch-manager init cannot revoke itself; create an admin (orchctl user \
+                       create NAME --role admin) and run this command with that user's context";
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    Ok(Command::RevokeInitCertificate)
+}
+
 impl Manager {
     pub(crate) fn update_user(&mut self, reference: &str, change: UserChange) -> Result<Command, ApiError> {
         let missing = match self.store.resolve_user(reference) {

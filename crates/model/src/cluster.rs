@@ -376,6 +376,9 @@ pub struct Cluster {
     /// Users, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub users: Arc<Vec<User>>,
+    /// The certificate of `orch-manager init` was revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub init_revoked: bool,
     /// Deploy tokens, by name, expired ones included.
     #[serde(default, skip_serializing_if = "none_of")]
     pub deploy_tokens: Arc<Vec<DeployToken>>,

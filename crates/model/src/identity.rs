@@ -75,6 +75,18 @@ pub enum Identity {
 }
 
 impl Identity {
+    const INIT_ADMIN: &str = "admin";
+
+    /// The holder of the certificate that `orch-manager init` issues.
+    pub fn init_admin() -> Self {
+        Self::Operator { name: Self::INIT_ADMIN.into(), role: Role::Admin }
+    }
+
+    /// Whether it is [`init_admin`](Self::init_admin), by that certificate or a renewal of it.
+    pub fn is_init_admin(&self) -> bool {
+        matches!(self, Self::Operator { name, .. } if name == Self::INIT_ADMIN)
+    }
+
     /// Whom the certificate names that proves this identity: a node's proves its containers.
     pub fn certified(&self) -> Self {
         match self {

@@ -123,6 +123,7 @@ impl Store {
             | Command::DisableLogin { .. }
             | Command::UpdateUser { .. }
             | Command::RemoveUser { .. }
+            | Command::RevokeInitCertificate
             | Command::CreateDeployToken { .. }
             | Command::RemoveDeployToken { .. }
             // A new value of what a service mounts is no other declaration of it.

@@ -86,6 +86,15 @@ impl Store {
                 ))),
             },
             Identity::User { id, name } => self.known_user(*id, name).and_then(|user| still_in(user, at)),
+            Identity::Operator { .. }
+                if identity.is_init_admin() && self.cluster().is_some_and(|it| it.init_revoked) =>
+            {
+                Err(unwelcome(
+                    "the certificate of orch-manager init was revoked; use an admin's context, or orchctl \
+                     --socket as root on a manager"
+                        .into(),
+                ))
+            }
             Identity::Bearer(_) => Err(unwelcome("nobody has verified this deploy token".into())),
             Identity::Service { name, task, node } => self.known_container(name, *task, *node).map(drop),
             // Their certificates are judged by `is_revoked` when they ask, and what they are told applies whatever becomes of them.

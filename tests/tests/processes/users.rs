@@ -222,3 +222,15 @@ fn what_a_removed_user_has_made_is_named() {
     assert!(said.err.contains("deploy-token rm ci") && said.err.contains("token ls"), "{said:?}");
     assert!(said.code == 0 && !said.err.contains("other"), "{said:?}");
 }
+
+#[test]
+fn the_certificate_of_init_is_refused_by_every_manager_once_it_is_revoked() {
+    let site = Site::open(3);
+    let (init, ann) = (site.cluster.ctl(), site.user("ann", &["--role", "admin"]));
+    assert_eq!(init.say(&["authority", "revoke-init"]).code, 5, "it cannot revoke itself");
+    ann.ok(&["authority", "revoke-init"]).expect("revoked");
+    for index in 0..3 {
+        let said = site.through(init, index).say(&["service", "ls"]);
+        assert!(said.code == DENIED && said.err.contains("was revoked"), "{said:?}");
+    }
+}

@@ -148,6 +148,7 @@ kinds! {
     Exchange
     SetLoginMethod RemoveLoginMethod LogIn ListLoginMethods ListLogins
     Reenrol JudgeJoiner ListJoiners
+    RevokeInitCertificate
     RotateAuthority FinishRotation GetAuthority NoteRefusal NoteExec Backup MoveVolume ConfirmRestore
 }
 
@@ -181,7 +182,7 @@ fn declared(kind: ObjectKind) -> (&'static str, Object) {
 /// The row of a kind.
 pub fn row(kind: Kind) -> Row {
     let (allowed, request) = ask(kind);
-    Row { name: format!("{kind:?}"), request, allowed, changes: false }
+    Row { name: format!("{kind:?}"), request, allowed, changes: kind == Kind::RevokeInitCertificate }
 }
 
 /// Everybody whom the cluster knows as a person.
@@ -233,6 +234,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
             ("A", Request::UpdateUser { user: "viewer".into(), change: UserChange::default() })
         }
         Kind::RemoveUser => ("A", Request::RemoveUser(nothing())),
+        Kind::RevokeInitCertificate => ("A", Request::RevokeInitCertificate),
         Kind::CertifyUser => ("A", Request::CertifyUser { user: "viewer".into(), csr: String::new() }),
         Kind::ListServices => (READERS, Request::ListServices),
         Kind::GetService => ("AOTBVMD", Request::GetService(ispyb())),

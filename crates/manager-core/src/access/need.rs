@@ -140,6 +140,7 @@ impl<'a> Need<'a> {
             Request::CreateUser(_)
             | Request::UpdateUser { .. }
             | Request::RemoveUser(_)
+            | Request::RevokeInitCertificate
             | Request::CertifyUser { .. } => Self::Admin(Verb::Users),
             Request::CreateItem { spec, .. } => Self::CreateItem(spec),
             Request::UpdateItem { kind, name, .. } | Request::RemoveItem { kind, name } => {

@@ -332,3 +332,27 @@ fn a_beamline_reads_no_probe_of_a_service_that_runs_nowhere() {
     assert!(told(admin()).contains("hunter2"));
     assert!(!told(joe).contains("hunter2"));
 }
+
+#[test]
+fn another_admin_revokes_the_certificate_of_init_with_its_streams_and_renewals() {
+    let mut world = World::new(10);
+    let init = Identity::init_admin();
+    let watch = world.ask(ONE, init.clone(), None, Request::Watch { after: None, until: None });
+    let own =
+        world.insist(init.clone(), Request::RevokeInitCertificate).expect_err("it would lock itself out");
+    assert_eq!(own.code, ErrorCode::Conflict);
+    // A user may have the same name.
+    let user = create(&mut world, "admin", &["admin"]);
+    world.insist(user.clone(), Request::RevokeInitCertificate).expect("revoked");
+
+    world.until("the watch ends", |world| refusal(world, watch) == Some(ErrorCode::Unauthenticated));
+    for request in [Request::ListServices, Request::RenewCertificate { csr: CSR.into(), key: None }] {
+        assert_eq!(
+            world.insist(init.clone(), request).expect_err("revoked").code,
+            ErrorCode::Unauthenticated
+        );
+    }
+    world.insist(user, Request::RemoveUser("admin".into())).expect("the last admin leaves");
+    let root = Identity::Operator { name: "root@local".into(), role: model::identity::Role::Admin };
+    world.insist(root, Request::ListUsers).expect("the local socket still works");
+}

@@ -57,6 +57,7 @@ pub fn about(request: &Request) -> Option<About> {
             About::new("join", kind, &join.facts.hostname)
         }
         Request::RenewCertificate { .. } => About::new("renew", "certificate", ""),
+        Request::RevokeInitCertificate => About::new("revoke", "certificate", "init"),
         Request::CreateUser(spec) => About::new("create", "user", &spec.name),
         Request::UpdateUser { user, .. } => About::new("update", "user", user),
         Request::RemoveUser(user) => About::new("remove", "user", user),

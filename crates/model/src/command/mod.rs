@@ -452,6 +452,8 @@ pub enum Command {
         /// What.
         change: UserChange,
     },
+    /// Refuses the certificate of `orch-manager init` and its renewals from then on.
+    RevokeInitCertificate,
     /// Forgets a user: its certificates are refused from then on.
     RemoveUser {
         /// Which.

@@ -303,6 +303,8 @@ pub enum Request {
         /// Although nodes have certificates of an earlier one: they come back by proof of their keys.
         leave_behind: bool,
     },
+    /// Refuse the certificate of `orch-manager init` and its renewals, for good.
+    RevokeInitCertificate,
     /// A new user.
     CreateUser(UserSpec),
     /// Other roles, another life of certificates, disabled or not.

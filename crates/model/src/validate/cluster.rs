@@ -169,6 +169,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             problems.0.extend(with.iter().flat_map(|spec| validate_policy(spec)))
         }
         Request::ListUsers
+        | Request::RevokeInitCertificate
         | Request::Whoami
         | Request::RevokeToken(_)
         | Request::TransferLeader { .. }

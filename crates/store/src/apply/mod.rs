@@ -191,6 +191,7 @@ impl Writer<'_> {
             Command::CreateUser { id, spec } => self.create_user(*id, spec),
             Command::DisableLogin { id, method, name } => self.disable_login(*id, method, name),
             Command::UpdateUser { id, change } => self.update_user(*id, change),
+            Command::RevokeInitCertificate => self.revoke_init_certificate(),
             Command::RemoveUser { id } => self.remove_user(*id),
             Command::CreateDeployToken { id, spec, digest, expires } => {
                 self.create_deploy_token(*id, spec, *digest, *expires)

@@ -66,6 +66,13 @@ impl Writer<'_> {
         Ok(Answer::User { id })
     }
 
+    pub(super) fn revoke_init_certificate(&mut self) -> Outcome {
+        let mut cluster = self.next_cluster()?;
+        cluster.init_revoked = true;
+        self.put_cluster(cluster);
+        Ok(Answer::Done)
+    }
+
     pub(super) fn remove_user(&mut self, id: UserId) -> Outcome {
         let mut cluster = self.next_cluster()?;
         self.store.user(id).ok_or_else(|| missing("user", id))?;

@@ -129,6 +129,7 @@ impl Subject {
             Command::CreateUser { id, spec } => subject("create", "user", Object::User(*id), &spec.name),
             Command::DisableLogin { id, name, .. } => subject("update", "user", Object::User(*id), name),
             Command::UpdateUser { id, .. } => subject("update", "user", Object::User(*id), id),
+            Command::RevokeInitCertificate => subject("revoke", "certificate", Object::None, &"init"),
             Command::RemoveUser { id } => subject("remove", "user", Object::User(*id), id),
             Command::CreateDeployToken { spec, .. } => {
                 subject("create", "deploy-token", Object::DeployToken(spec.name.clone()), &spec.name)
