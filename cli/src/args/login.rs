@@ -50,7 +50,7 @@ pub struct Logout {
 /// `dashboard`
 #[derive(Debug, Args)]
 pub struct Dashboard {
-    /// Print the address, for a browser on another machine: whoever has it is logged in as you
+    /// Print the address, for a browser on another machine: it logs in as you once, within 2 minutes
     #[arg(long)]
     pub print: bool,
 }

@@ -1,15 +1,20 @@
-//! `dashboard`: a browser gets what a context has, and is logged in by it.
+//! `dashboard`: logs a browser in with a single-use token.
 
 use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use pki::{LeafCertificate, PrivateKey};
+use model::{
+    dashboard::{self, SessionChange},
+    request::Request,
+};
+use pki::LeafCertificate;
 use rpc::tls::with_port;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::Session;
 use crate::{
     args::Dashboard,
+    client::random,
     context::Contexts,
     exit::{Code, Failure},
     oidc,
@@ -21,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// `dashboard`
 ///
 /// # Errors
-/// The context has no certificate, or no browser comes.
+/// The context has no certificate, the managers refuse the token, or no browser comes.
 pub async fn run(session: &Session, flags: &Dashboard) -> Result<Code, Failure> {
     let contexts = Contexts::load(&session.config)?;
     let context = contexts.choose(session.global.context.as_deref())?;
@@ -34,11 +39,13 @@ pub async fn run(session: &Session, flags: &Dashboard) -> Result<Code, Failure> 
         |error: &dyn std::fmt::Display| Failure::invalid(format!("context \"{}\": {error}", context.name));
     let certificate =
         LeafCertificate::der_from_pem(&credentials.certificate).map_err(|error| unusable(&error))?;
-    let key = PrivateKey::from_pem(&credentials.key).map_err(|error| unusable(&error))?.to_der();
-    let [certificate, key] = [&*certificate, &*key].map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
+    let token = random::secret()?;
+    let change = SessionChange::CreateToken(dashboard::digest(&certificate, &token));
+    session.client()?.change(Request::ChangeSession(change)).await?;
+    let [certificate, token] = [&*certificate, &token[..]].map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
     let manager = reachable(&context.managers).await.ok_or_else(|| unusable(&"it names no manager"))?;
     // What stands behind the # stays in the browser.
-    let link = format!("https://{manager}/#login={certificate}.{key}");
+    let link = format!("https://{manager}/#login={certificate}.{token}");
     if flags.print {
         session.print(&serde_json::json!({ "url": link }), || link.clone());
     } else {

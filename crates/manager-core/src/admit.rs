@@ -373,6 +373,7 @@ impl Manager {
                 end_of(*end, asked)
             }
             Request::SetLoginMethod { spec, password } => self.login_method(spec, password)?,
+            Request::ChangeSession(change) => Command::ChangeSession(change),
             Request::RemoveLoginMethod(name) => Command::RemoveLoginMethod { name },
             Request::LogIn(_) => {
                 return Err(ApiError::new(ErrorCode::Internal, "a proof was taken for a change"));

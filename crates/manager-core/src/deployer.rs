@@ -115,7 +115,7 @@ fn need(request: &Request) -> Need<'_> {
         Request::ListItems(_) | Request::GetItem { .. } => Need::Never("see secrets or configs"),
         Request::RotateKey | Request::GetKeys => Need::Never("ask about data keys"),
         Request::SetLoginMethod { .. } | Request::RemoveLoginMethod(_) => Need::Never("change login methods"),
-        Request::LogIn(_) => Need::Never("log in"),
+        Request::LogIn(_) | Request::ChangeSession(_) | Request::CheckSession(_) => Need::Never("log in"),
         Request::ListLoginMethods | Request::ListLogins => Need::Never("list login methods"),
         Request::CheckPolicies { .. } => Need::Never("see policies"),
         Request::GetEndpoints(_) => Need::Never("see endpoints"),

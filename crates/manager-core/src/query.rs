@@ -322,7 +322,7 @@ impl Manager {
                 self.hold(handle, &identity, &request);
                 self.begin_watch(handle, (*after, *until), identity, stale);
             }
-            Request::Whoami | Request::CanI { .. } => {
+            Request::Whoami | Request::CheckSession(_) | Request::CanI { .. } => {
                 let result = self.about_oneself(&identity, &request);
                 self.reply_with(handle, result, stale);
             }

@@ -155,6 +155,12 @@ impl Manager {
         if let Request::CanI { verb, object } = request {
             return can(&self.store, identity, *verb, object.as_deref()).map(Response::Verdict);
         }
+        if let Request::CheckSession(digest) = request
+            && !self.store.has_dashboard_session(identity, digest, self.cluster_time())
+        {
+            // Not found, so that a manager that lags behind asks the leader.
+            return Err(ApiError::new(ErrorCode::NotFound, "dashboard session not found"));
+        }
         let grant = match identity {
             Identity::Deployer { id, .. } => self.store.deploy_token(*id),
             _ => None,

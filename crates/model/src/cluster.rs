@@ -10,6 +10,7 @@ use crate::{
     acme::{Acme, Certificate},
     alert::{Alert, Delivery},
     binding::{Binding, Session},
+    dashboard::DashboardSession,
     declared::{Declaration, Unit, is_default},
     deployer::DeployToken,
     external::External,
@@ -397,6 +398,9 @@ pub struct Cluster {
     /// ID tokens that were used, each until it ends, in the order of their use.
     #[serde(default, skip_serializing_if = "none_of")]
     pub sessions: Arc<Vec<Session>>,
+    /// Dashboard sessions and unused login tokens, oldest first.
+    #[serde(default, skip_serializing_if = "none_of")]
+    pub dashboard_sessions: Arc<Vec<DashboardSession>>,
     /// How people log in, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub login_methods: Arc<Vec<LoginMethod>>,

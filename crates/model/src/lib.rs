@@ -57,6 +57,7 @@ pub mod command;
 pub mod container;
 pub mod counted;
 pub mod cron;
+pub mod dashboard;
 pub mod declared;
 pub mod deployer;
 pub mod event;

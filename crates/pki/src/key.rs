@@ -4,7 +4,7 @@ use std::fmt;
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 
-use crate::{KeyError, certificate::parse};
+use crate::KeyError;
 
 /// A private key that never shows itself in logs.
 pub struct PrivateKey(pub(crate) KeyPair);
@@ -31,25 +31,6 @@ impl PrivateKey {
     /// The key as PKCS#8 PEM. Write it to a file that only its owner can read.
     pub fn to_pem(&self) -> String {
         self.0.serialize_pem()
-    }
-
-    /// Reads the bytes of [`to_der`](Self::to_der).
-    ///
-    /// # Errors
-    /// They are no such key, or one of another algorithm.
-    pub fn from_der(der: &[u8]) -> Result<Self, KeyError> {
-        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ECDSA_P256_SHA256);
-        pair.map(Self).map_err(|error| KeyError::Parse(error.to_string()))
-    }
-
-    /// The key as PKCS#8 DER.
-    pub fn to_der(&self) -> Vec<u8> {
-        self.0.serialize_der()
-    }
-
-    /// Whether a certificate (DER) is over this key.
-    pub fn is_of(&self, certificate: &[u8]) -> bool {
-        parse(certificate).is_ok_and(|read| *read.public_key().subject_public_key.data == *self.public_key())
     }
 
     /// The public half, as the uncompressed curve point.

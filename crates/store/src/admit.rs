@@ -140,6 +140,7 @@ impl Store {
             | Command::SetLoginMethod { .. }
             | Command::RemoveLoginMethod { .. }
             | Command::LogIn { .. }
+            | Command::ChangeSession(_)
             | Command::JudgeJoiner { .. }
             | Command::Restore(_)
             | Command::BeginAudit

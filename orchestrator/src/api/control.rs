@@ -20,7 +20,7 @@ use model::{
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, Reply, Request as ApiRequest, Response as ApiResponse},
 };
-use pki::{CertificateError, DeployToken, KeyAndCsr, LeafCertificate, PrivateKey};
+use pki::{DeployToken, KeyAndCsr, LeafCertificate};
 use proto::{
     codec::Message as _,
     v1::{CallReply, CallRequest, ExecPiece, ExecReply, LogsReply, call_reply::Outcome, control_server},
@@ -220,31 +220,29 @@ impl Control {
         self.presented(peer, shown).await.map_err(error_of)
     }
 
-    /// Who logged in from a browser, by the certificate (DER) and the key that its request shows.
-    /// They are judged as at a handshake; what the certificate's holder may do is decided for each
-    /// request, as for everybody.
+    /// The holder of a certificate (DER) that a browser shows. Certificates are public, so the caller
+    /// must still check the browser's secret before it acts as this peer.
     ///
     /// # Errors
-    /// The login is over, or never was one; who shows something wrong waits longer with each try.
-    pub async fn logged_in(&self, peer: &Peer, certificate: &[u8], key: &[u8]) -> Result<Peer, ApiError> {
-        let proven = PrivateKey::from_der(key).is_ok_and(|key| key.is_of(certificate));
-        let verified = self.verify(certificate).map_err(error_of)?;
-        match verified {
-            // Streams of a manager or a node are ended only on its own connections.
+    /// The certificate is no valid one of a person.
+    pub async fn claimed_by(&self, peer: &Peer, certificate: &[u8]) -> Result<Peer, ApiError> {
+        match self.verify(certificate).map_err(error_of)? {
             Ok(LeafCertificate { name, serial, validity, .. })
-                if proven && !matches!(name.identity, Identity::Manager(_) | Identity::Node(_)) =>
+                if matches!(name.identity, Identity::User { .. } | Identity::Operator { .. }) =>
             {
                 let (der, not_after) = (certificate.to_vec().into(), validity.not_after);
-                return Ok(peer.with_certificate(PeerCertificate { name, serial, not_after, der }));
+                Ok(peer.with_certificate(PeerCertificate { name, serial, not_after, der }))
             }
-            Err(CertificateError::Clock(_)) => {}
-            _ => {
-                let from = peer.address().ip();
-                self.context.backoff.note(from, std::time::Instant::now());
-                self.context.turn(from).await.map_err(error_of)?;
-            }
+            _ => Err(self.refuse_login(peer).await),
         }
-        Err(ApiError::new(ErrorCode::Unauthenticated, "this login is over: log in again"))
+    }
+
+    /// The error for a browser whose session is not valid. Its address waits longer with each try.
+    pub async fn refuse_login(&self, peer: &Peer) -> ApiError {
+        let from = peer.address().ip();
+        self.context.backoff.note(from, std::time::Instant::now());
+        let ended = ApiError::new(ErrorCode::Unauthenticated, "this login is over: log in again");
+        self.context.turn(from).await.map_or_else(error_of, |()| ended)
     }
 
     async fn call_of(

@@ -3,6 +3,7 @@
 //! The connection says who asks. A handler takes a [`Caller`], whose questions go the way of every other request: one decision
 //! about access, one audit, and the leader answers what only it can.
 
+mod browser;
 pub mod session;
 
 use std::{sync::Arc, time::Duration};
@@ -21,6 +22,7 @@ use axum::{
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::BodyExt as _;
 use model::{
+    deployer::TokenDigest,
     event::Revision,
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Request as Question, Response as Answer},
@@ -56,6 +58,8 @@ pub struct Caller {
     who: Asker,
     /// It reads with `Cache-Control: max-stale`: what this manager has will do.
     takes_stale: bool,
+    /// The dashboard session that authenticates it, if any.
+    session: Option<TokenDigest>,
 }
 
 impl FromRequestParts<Arc<Control>> for Caller {
@@ -64,10 +68,12 @@ impl FromRequestParts<Arc<Control>> for Caller {
     async fn from_request_parts(parts: &mut Parts, control: &Arc<Control>) -> Result<Self, Response> {
         let mut peer = peer_of(parts).map_err(IntoResponse::into_response)?;
         let refused = |error| Refusal::from(error).into_response();
-        if let (Identity::Anonymous, Some((certificate, key))) =
-            (peer.identity(), session::shown(&parts.headers))
-        {
-            peer = control.logged_in(&peer, &certificate, &key).await.map_err(refused)?;
+        let login = session::shown(&parts.headers).filter(|_| peer.identity() == Identity::Anonymous);
+        let mut session = None;
+        if let Some((certificate, key)) = login {
+            let digest = model::dashboard::digest(&certificate, &key);
+            peer = browser::authenticate(control, &peer, &certificate, digest).await.map_err(refused)?;
+            session = Some(digest);
         }
         let shown = parts.headers.get(AUTHORIZATION).map(|value| value.as_bytes());
         let token = control.token(&peer, shown).await;
@@ -75,7 +81,7 @@ impl FromRequestParts<Arc<Control>> for Caller {
         let request_id = request_id(&parts.headers, parts.uri.path());
         let takes_stale = parts.method == Method::GET
             && parts.headers.get(CACHE_CONTROL).is_some_and(|value| value == "max-stale");
-        Ok(Self { control: control.clone(), who: Asker { peer, token, request_id }, takes_stale })
+        Ok(Self { control: control.clone(), who: Asker { peer, token, request_id }, takes_stale, session })
     }
 }
 
@@ -113,7 +119,7 @@ impl FromRequestParts<Arc<Control>> for Arrival {
     async fn from_request_parts(parts: &mut Parts, control: &Arc<Control>) -> Result<Self, Response> {
         let peer = peer_of(parts).map_err(IntoResponse::into_response)?;
         let who = Asker { peer, token: None, request_id: None };
-        Ok(Self(Caller { control: control.clone(), who, takes_stale: false }))
+        Ok(Self(Caller { control: control.clone(), who, takes_stale: false, session: None }))
     }
 }
 
@@ -138,7 +144,12 @@ impl Caller {
     /// This manager itself, which may look at everything.
     pub fn manager(control: Arc<Control>) -> Self {
         let peer = Peer::local(Identity::Manager(control.member));
-        Self { control, who: Asker { peer, token: None, request_id: None }, takes_stale: false }
+        Self {
+            control,
+            who: Asker { peer, token: None, request_id: None },
+            takes_stale: false,
+            session: None,
+        }
     }
 
     /// Answers that go on.
@@ -155,16 +166,6 @@ impl Caller {
     /// What answers it.
     pub fn control(&self) -> &Control {
         &self.control
-    }
-
-    /// The same connection with somebody who shows a certificate and its key (DER) in place of a
-    /// login.
-    ///
-    /// # Errors
-    /// They prove nothing.
-    pub async fn with_certificate(&self, certificate: &[u8], key: &[u8]) -> Result<Self, ApiError> {
-        let peer = self.control.logged_in(&self.who.peer, certificate, key).await?;
-        Ok(Self { who: Asker { peer, ..self.who.clone() }, ..self.clone() })
     }
 
     /// The fingerprint of the cluster's authority.
@@ -272,7 +273,10 @@ impl Caller {
         &self,
         question: Question,
     ) -> Result<impl Stream<Item = Result<Reply, ApiError>> + Send + use<>, ApiError> {
-        self.control.watch_for(&self.who, &question).await
+        // `events` resumes a watch that has ended, also one that a logout has ended.
+        self.check_session().await?;
+        let answers = self.control.watch_for(&self.who, &question).await?;
+        Ok(answers.take_until(self.session_end()))
     }
 
     /// Events behind `after` (`None`: from now on) up to the log index `until`. They go on without
@@ -322,7 +326,8 @@ impl Caller {
         of: String,
         options: LogOptions,
     ) -> Result<(Vec<LogSource>, impl Stream<Item = (usize, LogFrame)> + Send + use<>), ApiError> {
-        self.control.logs_for(&self.who, &Question::Logs { of, options }).await
+        let (sources, frames) = self.control.logs_for(&self.who, &Question::Logs { of, options }).await?;
+        Ok((sources, frames.take_until(self.session_end())))
     }
 
     /// Whether the request may come again, under an `Idempotency-Key`.

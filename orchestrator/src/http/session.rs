@@ -1,11 +1,9 @@
-//! Logins of browsers, which have no certificate for the handshake: they show one in each request,
-//! with its key.
+//! How a browser shows its [dashboard session](model::dashboard) in each request.
 //!
-//! The certificate lies in a cookie that no script can read, and the key in the page's own storage,
-//! from where the page sends it as a header. Neither is worth anything alone: cookies go to every
-//! port of a host, so that a service published on a manager's machine gets the one, and a page of
-//! another site can send neither the header nor read the storage. No manager remembers anything of
-//! a login: each judges the certificate as it does at a handshake.
+//! The certificate lies in a cookie that no script can read, and the session's key, a random secret,
+//! in the page's own storage, from where the page sends it as a header. Cookies go to every port of a
+//! host, so a service published on a manager's machine gets the certificate; a page of another site
+//! can neither send the header nor read the storage.
 
 use ::http::{HeaderMap, HeaderValue, header::COOKIE};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -24,9 +22,9 @@ fn cookie_name(headers: &HeaderMap) -> String {
     port.map_or_else(|| NAME.to_owned(), |port| format!("{NAME}-{port}"))
 }
 
-/// The certificate and the key that a request shows, both DER; not judged yet.
-pub fn shown(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
-    let key = URL_SAFE_NO_PAD.decode(headers.get(KEY)?).ok()?;
+/// The certificate (DER) and the key that a request shows; not verified yet.
+pub fn shown(headers: &HeaderMap) -> Option<(Vec<u8>, [u8; 32])> {
+    let key = URL_SAFE_NO_PAD.decode(headers.get(KEY)?).ok()?.try_into().ok()?;
     // As bytes: the cookies of other applications on this host name need not be ASCII.
     let cookies = headers.get_all(COOKIE).iter().flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
     let mut pairs = cookies.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
@@ -49,7 +47,7 @@ pub fn cookie(headers: &HeaderMap, certificate: Option<&[u8]>) -> HeaderValue {
     cookie
 }
 
-/// A key (DER) as the page keeps and shows it.
+/// A key as the page keeps and shows it.
 pub fn written(key: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(key)
 }
@@ -73,9 +71,9 @@ mod tests {
         };
         let cookie = cookie(&HeaderMap::new(), Some(b"certificate"));
         let cookie = cookie.to_str().expect("text").split(';').next().expect("a pair");
-        let (cookies, key) = (("cookie", format!("user=René; {cookie}")), (KEY, written(b"key")));
+        let (cookies, key) = (("cookie", format!("user=René; {cookie}")), (KEY, written(&[7; 32])));
         let both = shown(&headers(&[cookies.clone(), key.clone()]));
-        assert_eq!(both, Some((b"certificate".to_vec(), b"key".to_vec())));
+        assert_eq!(both, Some((b"certificate".to_vec(), [7; 32])));
         assert_eq!(shown(&headers(&[cookies])), None);
         assert_eq!(shown(&headers(std::slice::from_ref(&key))), None);
 

@@ -1,6 +1,6 @@
 //! `/v1/session`: who asks, and logins for browsers; see [`session`].
 
-use ::http::{HeaderMap, header::SET_COOKIE};
+use ::http::{HeaderMap, StatusCode, header::SET_COOKIE};
 use axum::{
     Json,
     body::Body,
@@ -62,10 +62,10 @@ enum LogIn {
         user: String,
         password: Password,
     },
-    /// Those of an `orchctl` context, DER in base64 for URLs.
-    Certificate {
+    /// The two parts of a login address of `orchctl dashboard`, in base64 for URLs.
+    Token {
         certificate: String,
-        key: Password,
+        token: Password,
     },
     /// Of a job of a pipeline.
     IdToken {
@@ -84,17 +84,20 @@ pub async fn open(
     given: Body,
 ) -> Answered {
     let body = arrival.read(given).await?;
-    let expected = "expected are method, user and password, or certificate and key, or id_token";
+    let expected = "expected are method, user and password, or certificate and token, or id_token";
     // What was given is not repeated: it holds a password.
     let given = serde_json::from_slice(&body).map_err(|_| invalid(expected))?;
     let (certificate, key) = match given {
-        LogIn::Password { method, user, password } => log_in(&arrival, method, user, password).await?,
-        LogIn::Certificate { certificate, key } => {
-            let (certificate, key) = session::read(&certificate)
-                .zip(session::read(key.reveal()))
-                .ok_or_else(|| invalid(expected))?;
-            // The dashboard is needed most while nobody leads.
-            arrival.with_certificate(&certificate, &key).await?.see(Question::Whoami, true).await?;
+        LogIn::Password { method, user, password } => {
+            let certificate = log_in(&arrival, method, user, password).await?;
+            let key = arrival.open_after_login(&certificate).await?;
+            (certificate, key)
+        }
+        LogIn::Token { certificate, token } => {
+            let token = session::read(token.reveal()).and_then(|token| token.try_into().ok());
+            let (certificate, token) =
+                session::read(&certificate).zip(token).ok_or_else(|| invalid(expected))?;
+            let key = arrival.redeem_token(&certificate, &token).await?;
             (certificate, key)
         }
         LogIn::IdToken { id_token, binding } => {
@@ -117,23 +120,29 @@ async fn exchange(arrival: &Caller, id_token: Secret, binding: Option<String>) -
     Ok(DeployToken::new(arrival.authority()?, id, secret).reveal())
 }
 
-/// The certificate and its key, which is made here: browsers make no certificate requests.
+/// The user's certificate (DER). Its private key is discarded: it would outlive a logout.
 async fn log_in(
     arrival: &Caller,
     method: String,
     user: String,
     password: Password,
-) -> Result<(Vec<u8>, Vec<u8>), Refusal> {
+) -> Result<Vec<u8>, Refusal> {
     let internal = |error: &dyn std::fmt::Display| ApiError::new(ErrorCode::Internal, error.to_string());
     let pair = KeyAndCsr::generate().map_err(|error| internal(&error))?;
     let (proof, csr) = (Proof::Password { user, password }, pair.csr_pem.clone());
     let answer = arrival.ask(Question::LogIn(Box::new(LogInRequest { method, proof, csr }))).await?;
     let Answer::Joined { certificate, .. } = answer else { return Err(unexpected().into()) };
     let certificate = LeafCertificate::der_from_pem(&certificate).map_err(|error| internal(&error))?;
-    Ok((certificate.to_vec(), pair.key.to_der()))
+    Ok(certificate.to_vec())
 }
 
-/// `DELETE /v1/session`
-pub async fn close(headers: HeaderMap) -> impl IntoResponse {
-    ([(SET_COOKIE, session::cookie(&headers, None))], Json(json!({})))
+/// `DELETE /v1/session`: the browser forgets its cookie even if the managers cannot end the session.
+pub async fn close(caller: Result<Caller, Response>, headers: HeaderMap) -> impl IntoResponse {
+    let closed = match caller {
+        Ok(caller) => caller.close_session().await.map_err(|error| Refusal::from(error).into_response()),
+        // The session has ended already.
+        Err(refusal) if refusal.status() == StatusCode::UNAUTHORIZED => Ok(()),
+        Err(refusal) => Err(refusal),
+    };
+    ([(SET_COOKIE, session::cookie(&headers, None))], closed.map(|()| Json(json!({}))))
 }

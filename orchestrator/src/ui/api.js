@@ -1,4 +1,4 @@
-// What managers are asked. The login's certificate is in a cookie that no script can read; its key is kept here, and shown beside it.
+// What managers are asked. The login's certificate is in a cookie that no script can read; the session's key is kept here, and shown beside it.
 
 const KEY = "orch-key";
 

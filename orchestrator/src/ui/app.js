@@ -213,13 +213,13 @@ async function listen() {
   }
 }
 
-/// `orchctl dashboard` opens `#login=CERTIFICATE.KEY`, which no server is sent.
+/// `orchctl dashboard` opens `#login=CERTIFICATE.TOKEN`, which no server is sent.
 async function takeOver() {
   const given = location.hash.match(/^#login=([\w-]+)\.([\w-]+)$/);
   if (!given) return;
   history.replaceState("visited", "", "/");
   try {
-    key.set((await ask("POST", "/v1/session", { certificate: given[1], key: given[2] })).key);
+    key.set((await ask("POST", "/v1/session", { certificate: given[1], token: given[2] })).key);
   } catch (error) {
     say(error.message);
   }

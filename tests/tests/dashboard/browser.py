@@ -88,7 +88,7 @@ class Page:
 def tour(link, node, picture):
     page = Page(link)
     page.says("user-office-sync", "h1")
-    assert "#login" not in page.browser.current_url, "the key stays in the history"
+    assert "#login" not in page.browser.current_url, "the token stays in the history"
     page.says("user-office-sync", ".problem h3")
     page.says("initialisation failed", ".problem .logs")
     assert page.text(".problem h3 time").startswith("for "), "the first failure is told as the last"
@@ -281,8 +281,8 @@ def tour(link, node, picture):
     page.browser.refresh()
     page.says("Log in", "main h1")
     page.browser.get(link)
-    page.says("Log out", "#bar")
-    page.end(["status of 404"])
+    page.says("used already")
+    page.end(["status of 404", "status of 401"])
 
 
 def login(url, name, password, ready):

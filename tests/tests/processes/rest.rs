@@ -513,17 +513,20 @@ fn led_to(ctl: &Ctl) -> String {
 }
 
 #[test]
-fn a_browsers_login_counts_at_every_manager_with_both_of_its_halves_until_its_user_is_disabled() {
+fn a_dashboard_session_holds_at_every_manager_until_logout_or_until_its_user_is_disabled() {
     let cluster = Cluster::start(Plan::loopback(3)).expect("managers");
     let (file, config) = (cluster.dir().join("ann.out.toml"), cluster.dir().join("ann.toml"));
     let file = file.to_str().expect("a path");
     cluster.ctl().ok(&["user", "create", "ann", "--role", "operator", "--out", file]).expect("a user");
     let ann = cluster.ctl().with_config(config);
     ann.ok(&["context", "import", file]).expect("imported");
-    let link = led_to(&ann);
-    assert_eq!(link, ann.ok(&["dashboard", "--print"]).expect("a link").trim());
-    let (_, halves) = link.split_once("#login=").expect("what stays in the browser");
-    let (certificate, key) = halves.split_once('.').expect("two halves");
+    let login = |link: &str| {
+        let (_, parts) = link.trim().split_once("#login=").expect("what stays in the browser");
+        let (certificate, token) = parts.split_once('.').expect("two parts");
+        assert_eq!(URL_SAFE_NO_PAD.decode(token).expect("base64").len(), 32, "a token, and no private key");
+        json!({ "certificate": certificate, "token": token })
+    };
+    let (first, second) = (login(&led_to(&ann)), login(&ann.ok(&["dashboard", "--print"]).expect("a link")));
 
     let certificates = cluster.dir().join("docker");
     cluster
@@ -538,18 +541,33 @@ fn a_browsers_login_counts_at_every_manager_with_both_of_its_halves_until_its_us
         }
         runtime.block_on(request.body(body.to_string()).send()).expect("an answer")
     };
-    let opened = ask(0, (Method::POST, "/session"), &[], json!({ "certificate": certificate, "key": key }));
+    let opened = ask(0, (Method::POST, "/session"), &[], first.clone());
     assert_eq!(opened.status(), 200);
+    assert_eq!(ask(1, (Method::POST, "/session"), &[], first).status(), 401, "a login address works once");
     let cookie = opened.headers()["set-cookie"].to_str().expect("text").to_owned();
     assert!(cookie.ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"), "{cookie}");
     let cookie = ("cookie", cookie.split(';').next().expect("a pair"));
-    let both = [cookie, ("orch-key", key)];
+    let key_of = |opened: reqwest::Response| {
+        let body: Value =
+            serde_json::from_str(&runtime.block_on(opened.text()).expect("a body")).expect("JSON");
+        body["key"].as_str().expect("a key").to_owned()
+    };
+    let key = key_of(opened);
+    let both = [cookie, ("orch-key", &key)];
+
+    let key_to_close = key_of(ask(2, (Method::POST, "/session"), &[], second));
+    let closed = [cookie, ("orch-key", &key_to_close)];
+    let events = ask(1, (Method::GET, "/events"), &closed, Value::Null);
+    assert_eq!(ask(2, (Method::DELETE, "/session"), &closed, Value::Null).status(), 200);
+    let events = runtime.block_on(async { tokio::time::timeout(PATIENCE, events.text()).await });
+    assert!(events.expect("the stream ends with its session").expect("a body").contains("session has ended"));
 
     let list = |manager, headers: &[(&str, &str)]| {
         ask(manager, (Method::GET, "/services"), headers, Value::Null).status().as_u16()
     };
-    assert_eq!([0, 1, 2].map(|manager| list(manager, &both)), [200; 3], "no manager remembers anything");
-    let other = URL_SAFE_NO_PAD.encode(pki::PrivateKey::generate().expect("a key").to_der());
+    assert_eq!([0, 1, 2].map(|manager| list(manager, &both)), [200; 3]);
+    assert_eq!([0, 1, 2].map(|manager| list(manager, &closed)), [401; 3], "a logout holds everywhere");
+    let other = URL_SAFE_NO_PAD.encode([7; 32]);
     assert_eq!([list(1, &[cookie]), list(1, &both[1..]), list(1, &[cookie, ("orch-key", &other)])], [401; 3]);
     let network = |from: &str| {
         let headers = [&both[..], &[("sec-fetch-site", from), ("origin", "https://proxy.example")]].concat();
@@ -563,9 +581,9 @@ fn a_browsers_login_counts_at_every_manager_with_both_of_its_halves_until_its_us
     cluster.ctl().ok(&["user", "update", "ann", "--enable"]).expect("enabled");
     cluster.ask("it to be known", PATIENCE, || (list(0, &both) == 200).then_some(())).expect("it is");
     (1..3).for_each(|manager| cluster.manager(manager).kill().expect("killed"));
-    let opened = ask(0, (Method::POST, "/session"), &[], json!({ "certificate": certificate, "key": key }));
+    let overview = ask(0, (Method::GET, "/overview"), &both, Value::Null);
     let offered = ask(0, (Method::GET, "/session"), &[], Value::Null);
-    assert_eq!([opened, offered].map(|it| it.status().as_u16()), [200; 2], "it opens while nobody leads");
+    assert_eq!([overview, offered].map(|it| it.status().as_u16()), [200; 2], "it works while nobody leads");
 }
 
 #[test]

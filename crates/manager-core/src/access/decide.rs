@@ -44,7 +44,9 @@ pub(crate) fn decide(store: &Store, identity: &Identity, request: &Request) -> R
         Identity::Service { .. } => {
             let roles = roles(store, identity)?;
             match need {
-                Need::Renew | Need::Greet => allow(false, identity, "only ask what its grant says"),
+                Need::Renew | Need::Greet | Need::Session => {
+                    allow(false, identity, "only ask what its grant says")
+                }
                 need => Person { store, identity, roles: &roles }.decide(need),
             }
         }
@@ -136,7 +138,7 @@ pub(crate) struct Person<'a> {
 impl<'a> Person<'a> {
     fn decide(&self, need: Need<'_>) -> Result<(), ApiError> {
         match need {
-            Need::Read | Need::Myself | Need::Renew | Need::Greet => Ok(()),
+            Need::Read | Need::Myself | Need::Renew | Need::Greet | Need::Session => Ok(()),
             Need::Logs(of) => self.logs(of),
             Need::Exec { of, despite_freeze } => {
                 self.overrides(despite_freeze)?;

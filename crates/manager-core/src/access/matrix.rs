@@ -17,6 +17,7 @@ use model::{
     cluster::{ClusterSettings, Object, ObjectKind},
     container::{Mount, MountSource},
     cron::CronSpec,
+    dashboard::SessionChange,
     deployer::TokenDigest,
     exec::{Exec, Upload, Work},
     freeze::{FreezeSpec, Window},
@@ -148,7 +149,7 @@ kinds! {
     Exchange
     SetLoginMethod RemoveLoginMethod LogIn ListLoginMethods ListLogins
     Reenrol JudgeJoiner ListJoiners
-    RevokeInitCertificate
+    RevokeInitCertificate ChangeSession CheckSession
     RotateAuthority FinishRotation GetAuthority NoteRefusal NoteExec Backup MoveVolume ConfirmRestore
 }
 
@@ -280,6 +281,8 @@ fn ask(kind: Kind) -> (&'static str, Request) {
             ("A", Request::SetLoginMethod { spec: Box::new(login_method()), password: None })
         }
         Kind::RemoveLoginMethod => ("A", Request::RemoveLoginMethod(nothing())),
+        Kind::ChangeSession => (PEOPLE, Request::ChangeSession(SessionChange::Close(TokenDigest([1; 32])))),
+        Kind::CheckSession => (PEOPLE, Request::CheckSession(TokenDigest([1; 32]))),
         Kind::LogIn => ("X", log_in()),
         Kind::ListLoginMethods => (READERS, Request::ListLoginMethods),
         Kind::ListLogins => ("AOTBVMX", Request::ListLogins),

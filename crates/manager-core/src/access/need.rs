@@ -20,6 +20,8 @@ pub(super) enum Need<'a> {
     Read,
     /// To know who one is.
     Myself,
+    /// One's own dashboard sessions: for people.
+    Session,
     /// Logs of a service or a task.
     Logs(&'a str),
     /// A command in a task.
@@ -152,6 +154,7 @@ impl<'a> Need<'a> {
             | Request::RotateAuthority { .. }
             | Request::FinishRotation { .. } => Self::Admin(Verb::Settings),
             Request::SetLoginMethod { .. } | Request::RemoveLoginMethod(_) => Self::Admin(Verb::Users),
+            Request::ChangeSession(_) | Request::CheckSession(_) => Self::Session,
             Request::LogIn(_) => Self::LogIn,
             Request::ListLogins => Self::Greet,
             Request::ListServices

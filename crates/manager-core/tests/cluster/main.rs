@@ -7,6 +7,7 @@ mod audit;
 mod authority;
 mod backup;
 mod certificates;
+mod dashboard;
 mod deployers;
 mod disk;
 mod disks;

@@ -58,6 +58,7 @@ pub fn about(request: &Request) -> Option<About> {
         }
         Request::RenewCertificate { .. } => About::new("renew", "certificate", ""),
         Request::RevokeInitCertificate => About::new("revoke", "certificate", "init"),
+        Request::ChangeSession(change) => About::new(change.verb(), "session", "dashboard"),
         Request::CreateUser(spec) => About::new("create", "user", &spec.name),
         Request::UpdateUser { user, .. } => About::new("update", "user", user),
         Request::RemoveUser(user) => About::new("remove", "user", user),

@@ -21,6 +21,11 @@ impl Digest {
     /// Stands where a hash is not computed yet.
     pub const UNSET: Self = Self([0; 32]);
 
+    /// The hash itself.
+    pub fn into_bytes(self) -> [u8; 32] {
+        self.0
+    }
+
     /// Of bytes.
     pub fn of(bytes: &[u8]) -> Self {
         let hash = ring::digest::digest(&ring::digest::SHA256, bytes);

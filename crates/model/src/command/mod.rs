@@ -15,6 +15,7 @@ use crate::{
     binding::Exchange,
     cluster::{Authority, ClusterSettings, Object, ObjectKind, Token},
     cron::CronSpec,
+    dashboard::SessionChange,
     deployer::{DeployTokenSpec, TokenDigest},
     id::{
         ClusterId, CronId, DeployTokenId, Generation, MemberId, NetworkId, NodeId, RequestId, ServiceId,
@@ -577,6 +578,8 @@ pub enum Command {
     LogIn(Box<LogIn>),
     /// A step of a restore of the managers' state.
     Restore(RestoreStep),
+    /// Changes a dashboard session of the actor. Rejected when a login token is unknown, used or expired.
+    ChangeSession(SessionChange),
     /// Whether a manager that joins may.
     JudgeJoiner {
         /// Of what it presents.

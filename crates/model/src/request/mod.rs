@@ -26,6 +26,7 @@ use crate::{
     command::Rejection,
     counted::Counts,
     cron::CronSpec,
+    dashboard::SessionChange,
     deployer::{DeployTokenSpec, TokenDigest},
     event::Revision,
     exec::{Exec, LOAD},
@@ -115,6 +116,7 @@ macro_rules! reads {
             | Request::Stats { .. }
             | Request::ListUsers
             | Request::Whoami
+            | Request::CheckSession(_)
             | Request::CanI { .. }
             | Request::ListDeployTokens
             | Request::GetAudit { .. }
@@ -390,6 +392,8 @@ pub enum Request {
     RemoveLoginMethod(String),
     /// A certificate for whoever proves oneself. The leader has the proof judged.
     LogIn(Box<LogInRequest>),
+    /// Open or close a dashboard session of the caller.
+    ChangeSession(SessionChange),
     /// Whether a manager that waits may join.
     JudgeJoiner {
         /// Its name, or the beginning of its fingerprint.
@@ -476,6 +480,8 @@ pub enum Request {
     ListUsers,
     /// Who the caller is, and what it may do.
     Whoami,
+    /// As `Whoami` if the caller has this dashboard session; not found otherwise.
+    CheckSession(TokenDigest),
     /// Whether the caller may do something.
     CanI {
         /// What.

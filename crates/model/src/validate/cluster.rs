@@ -171,6 +171,8 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
         Request::ListUsers
         | Request::RevokeInitCertificate
         | Request::Whoami
+        | Request::ChangeSession(_)
+        | Request::CheckSession(_)
         | Request::RevokeToken(_)
         | Request::TransferLeader { .. }
         | Request::RemoveMember(_)

@@ -9,6 +9,7 @@
 mod authority;
 mod cluster;
 mod cron;
+mod dashboard;
 mod decide;
 mod deployer;
 mod external;
@@ -224,6 +225,7 @@ impl Writer<'_> {
             Command::ResealAuthority { from, value } => self.reseal_authority(*from, value),
             Command::SetLoginMethod { spec, password } => self.set_login_method(spec, password.as_ref()),
             Command::RemoveLoginMethod { name } => self.remove_login_method(name),
+            Command::ChangeSession(change) => self.change_session(*change),
             Command::LogIn(proven) => self.log_in(proven),
         }
     }

@@ -166,6 +166,7 @@ impl Subject {
             Command::RemoveLoginMethod { name } => {
                 subject("remove", "login-method", Object::LoginMethod(name.clone()), name)
             }
+            Command::ChangeSession(change) => subject(change.verb(), "session", Object::None, &"dashboard"),
             Command::LogIn(user) => {
                 subject("log in", "user", Object::UserNamed(user.name.clone()), &user.name)
             }
