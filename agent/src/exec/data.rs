@@ -28,6 +28,7 @@ use tokio::{
 use super::{
     Cut, ToClient,
     consistent::Source,
+    repositories::Repositories,
     restic::{Listed, Restic},
     volume::{aside, is_free, sync},
 };
@@ -164,7 +165,7 @@ fn shell(words: &[&str], stdin: bool) -> Program {
     Program { command, stdin, ..Program::default() }
 }
 
-/// Looks whether the work can be done, and changes nothing. `container`: that of the task that it
+/// Looks whether the work can be done, and changes no data. `container`: that of the task that it
 /// is done in.
 pub async fn prepare(
     engine: &Engine,
@@ -176,17 +177,13 @@ pub async fn prepare(
     let verifier =
         |(command, like): (String, &str)| Verifier { id: VerifierId::new(), command, like: like.to_owned() };
     let verifier = verify.zip(container).map(verifier);
-    let mut restic = Restic::of(work.order.as_ref().unwrap_or(&DataOrder::default()), cluster)?;
+    let mut repositories = Repositories::of(work.order.as_ref().unwrap_or(&DataOrder::default()), cluster)?;
     if work.task == DataTask::List {
-        // A node that lost its power in the middle of a backup has left its lock. Who may only read
-        // leaves it there.
-        let _ = restic.unlock().await;
-    }
-    if work.task == DataTask::Backup {
-        restic.follow_newest().await;
+        // A node that lost its power in the middle of a backup has left its lock.
+        repositories.unlock().await;
     }
     let step = match &work.task {
-        DataTask::List => Step::List(restic.snapshots().await?),
+        DataTask::List => Step::List(repositories.snapshots().await?),
         DataTask::Backup if work.hook.is_some() => Step::Backup(None),
         DataTask::Backup => {
             let directory = engine.volume_directory(&volume).await?;
@@ -194,11 +191,8 @@ pub async fn prepare(
             Step::Backup(Some(directory.ok_or_else(missing)?))
         }
         DataTask::Restore { snapshot, replace } => {
-            let found = choose(restic.snapshots().await?, snapshot, &volume, copy)?;
+            let found = choose(repositories.snapshots().await?, snapshot, &volume, copy)?;
             let (id, snapshot) = (short(&found.id), found.id.clone());
-            // A hook changes data as it reads; files take their place only when all are there, and
-            // a failover fills a new volume.
-            restic.lock_if_possible(found.dump && !is_failover).await?;
             match (found.dump, work.hook.is_some()) {
                 (true, false) => {
                     let message = format!(
@@ -225,7 +219,27 @@ pub async fn prepare(
         }
         _ => return Err(Cut::Over("this is not done with snapshots".into())),
     };
+    let restic = open(repositories, &step, is_failover).await?;
     Ok(Ready { restic, volume, keep, step, verifier })
+}
+
+/// The repository that a step works on, prepared for it.
+async fn open(repositories: Repositories, step: &Step, is_failover: bool) -> Result<Restic, String> {
+    match step {
+        Step::List(_) => Ok(repositories.into_own()),
+        Step::Backup(_) => {
+            let mut restic = repositories.into_writable().await?;
+            restic.follow_newest().await;
+            Ok(restic)
+        }
+        Step::Files { snapshot, .. } | Step::Dump { snapshot } => {
+            let mut restic = repositories.into_holder_of(snapshot);
+            // A hook changes data as it reads; files take their place only when all are there, and
+            // a failover fills a new volume.
+            restic.lock_if_possible(matches!(step, Step::Dump { .. }) && !is_failover).await?;
+            Ok(restic)
+        }
+    }
 }
 
 fn short(id: &str) -> &str {

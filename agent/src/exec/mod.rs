@@ -12,6 +12,7 @@ mod files;
 mod images;
 mod ports;
 mod program;
+mod repositories;
 mod restic;
 mod transfer;
 mod volume;
@@ -259,6 +260,9 @@ impl Execs {
             DataTask::Send { last } => transfer::send(engine, name, last, (from, to)).await?,
             DataTask::Receive { replace, last } => {
                 transfer::receive(engine, name, (replace, last), (from, to)).await?;
+            }
+            DataTask::AddKey => {
+                repositories::add_key(&work.order.clone().unwrap_or_default(), self.ours.cluster).await?;
             }
             _ => facts = Some(volume::manage(engine, self.ours, name, &work.task).await?),
         }

@@ -10,12 +10,14 @@ use std::{
 
 use model::{
     id::ClusterId,
+    repository,
+    sealed::Clear,
     volume::{DataOrder, Snapshot},
 };
 use serde::Deserialize;
 use time::{OffsetDateTime, UtcOffset, format_description::well_known::Rfc3339};
 use tokio::{
-    io::AsyncReadExt as _,
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     process::{Child, Command},
     time::{Instant, sleep, timeout},
 };
@@ -83,6 +85,32 @@ const MAX_SAID: usize = 1_000;
 /// How often it says how far it is, in times a second.
 const PROGRESS: &str = "0.1";
 
+/// What restic says of a repository whose keys do not fit the password.
+const WRONG_PASSWORD: &str = "wrong password or no key found";
+/// What restic says of a repository that it cannot open, and how its back ends say that there is none.
+const NO_CONFIG: &str = "unable to open config file";
+const NOT_FOUND: [&str; 6] =
+    ["no such file", "does not exist", "doesn't exist", "NotFound", "Not Found", ": 404"];
+
+/// Why a repository did not open, each with restic's message.
+pub enum Closed {
+    Missing(String),
+    WrongPassword(String),
+    Failed(String),
+}
+
+impl From<String> for Closed {
+    fn from(why: String) -> Self {
+        if why.contains(WRONG_PASSWORD) {
+            Self::WrongPassword(why)
+        } else if why.contains(NO_CONFIG) && NOT_FOUND.iter().any(|words| why.contains(words)) {
+            Self::Missing(why)
+        } else {
+            Self::Failed(why)
+        }
+    }
+}
+
 /// A repository that can be asked.
 pub struct Restic {
     variables: Vec<(String, String)>,
@@ -118,12 +146,12 @@ struct Found {
 }
 
 impl Restic {
-    /// The repository of a volume's snapshots.
+    /// The repository that `secret`, one of the order's, describes.
     ///
     /// # Errors
     /// The secret does not say where it is, or says more than it may.
-    pub fn of(order: &DataOrder, cluster: ClusterId) -> Result<Self, String> {
-        let text = std::str::from_utf8(order.repository.reveal());
+    pub fn of(secret: &Clear, order: &DataOrder, cluster: ClusterId) -> Result<Self, String> {
+        let text = std::str::from_utf8(secret.reveal());
         let text = text.map_err(|_| "the repository's secret is no text".to_owned())?;
         let mut variables = Vec::new();
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
@@ -131,8 +159,7 @@ impl Restic {
                 continue;
             }
             let at = |what: &str| format!("line {number} of the repository's secret {what}");
-            let (name, value) = line.split_once('=').ok_or_else(|| at("is no NAME=VALUE"))?;
-            let name = name.trim_start_matches("export ").trim();
+            let (name, value) = repository::variable(line).ok_or_else(|| at("is no NAME=VALUE"))?;
             let known = VARIABLES.iter().any(|known| match known.strip_suffix('_') {
                 Some(_) => name.starts_with(known),
                 None => name == *known,
@@ -143,9 +170,7 @@ impl Restic {
                 let name = if is_name { name } else { "something else" };
                 return Err(at(&format!("sets {name}; possible are {}…", VARIABLES.join(", "))));
             }
-            let quoted =
-                ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-            variables.push((name.to_owned(), quoted.unwrap_or(value).to_owned()));
+            variables.push((name.to_owned(), value.to_owned()));
         }
         for needed in &VARIABLES[..2] {
             if !variables.iter().any(|(name, _)| name == needed) {
@@ -157,6 +182,31 @@ impl Restic {
             order.at.and_then(|at| OffsetDateTime::from_unix_timestamp_nanos(i128::from(at.0) * 1_000).ok());
         let copy = order.copy.map(|node| format!("{COPY}{node}"));
         Ok(Self { variables, tag, cluster, copy, time, no_lock: false })
+    }
+
+    /// Checks that the repository exists and that the password fits.
+    pub async fn open(&self) -> Result<(), Closed> {
+        Ok(self.ask_within(LISTS_WITHIN, &["cat", "config", "--no-lock"]).await.map(drop)?)
+    }
+
+    /// Creates the repository.
+    pub async fn init(&self) -> Result<(), String> {
+        self.ask_within(LISTS_WITHIN, &["init"]).await.map(drop)
+    }
+
+    /// Lets the password of `other` open this repository too.
+    pub async fn add_key(&self, other: &Self) -> Result<(), String> {
+        let password = other.variables.iter().rfind(|(name, _)| name == repository::PASSWORD);
+        let password = password.map_or("", |(_, value)| value);
+        let mut command = self.command(&["key", "add", "--new-password-file", "/dev/stdin"]);
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().map_err(missing)?;
+        if let Some(mut input) = process.stdin.take() {
+            // If restic has ended already, its own message says more.
+            let _ = input.write_all(password.as_bytes()).await;
+        }
+        let ended = timeout(LISTS_WITHIN, process.wait_with_output()).await;
+        let output = ended.map_err(|_| self.late(LISTS_WITHIN, &[]))?.map_err(missing)?;
+        if output.status.success() { Ok(()) } else { Err(self.failure(&output.stderr)) }
     }
 
     /// Prepares a backup: it is to be the newest, also after the managers were restored to an
@@ -555,13 +605,11 @@ fn lasting_refusal(stderr: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use model::sealed::Clear;
-
     use super::*;
 
     fn of(secret: &str) -> Result<Restic, String> {
-        let repository = Clear::new(secret.to_owned());
-        Restic::of(&DataOrder { volume: "db".into(), repository, ..DataOrder::default() }, ClusterId(1))
+        let order = DataOrder { volume: "db".into(), ..DataOrder::default() };
+        Restic::of(&Clear::new(secret.to_owned()), &order, ClusterId(1))
     }
 
     #[test]

@@ -381,7 +381,7 @@ impl Manager {
         };
         self.hold(handle, &identity, &request);
         let Request::Exec { exec, .. } = request else { return };
-        let exec = match self.with_order(&place.label, exec) {
+        let exec = match self.with_order(&place, exec) {
             Ok(exec) => exec,
             Err(error) => return self.reply(handle, Err(error)),
         };

@@ -80,6 +80,7 @@ mod versions;
 mod views;
 mod volume_data;
 mod volume_failovers;
+mod volume_keys;
 mod volume_moves;
 mod volume_plans;
 mod volumes;

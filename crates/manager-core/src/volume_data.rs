@@ -8,7 +8,6 @@ use model::{
     exec::{Exec, Work},
     id::{NodeId, TaskId},
     identity::Identity,
-    item::ItemKind,
     node::NodeClass,
     request::{ApiError, ErrorCode, ExecPlace},
     service::{Mode, Service, Slot},
@@ -354,25 +353,19 @@ impl Manager {
     ///
     /// # Errors
     /// No repository is declared, or it cannot be opened.
-    pub(crate) fn with_order(&self, volume: &str, mut exec: Box<Exec>) -> Result<Box<Exec>, ApiError> {
+    pub(crate) fn with_order(&self, place: &ExecPlace, mut exec: Box<Exec>) -> Result<Box<Exec>, ApiError> {
+        let volume = place.label.as_str();
         let Work::Data(work) = &mut exec.work else { return Ok(exec) };
         if !work.task.needs_repository() {
             work.order = Some(DataOrder { volume: volume.to_owned(), ..DataOrder::default() });
             return Ok(exec);
         }
-        let name = self.store.cluster().map_or("", |cluster| &cluster.settings.volume_repository);
-        if name.is_empty() {
-            let message =
-                "nobody has said where snapshots of volumes are kept: orchctl volume repository SECRET";
-            return Err(conflict(message.into()));
-        }
-        let secret = self.store.item(ItemKind::Secret, name).ok_or_else(|| not_found("secret", name))?;
-        let repository = self.unseal(secret, secret.newest().number);
-        let repository = repository.map_err(|error| conflict(format!("secret {name}: {error}")))?;
+        let (repository, target) = self.repositories(volume, &work.task, place.on)?;
         // Copies that somebody asked for remove no others.
         let DataOrder { keep, verify, copy, .. } = work.order.take().unwrap_or_default();
         let (volume, at) = (volume.to_owned(), Some(self.cluster_time()));
-        work.order = Some(DataOrder { volume, repository, keep, verify, is_failover: false, at, copy });
+        work.order =
+            Some(DataOrder { volume, repository, target, keep, verify, is_failover: false, at, copy });
         Ok(exec)
     }
 }

@@ -215,7 +215,7 @@ impl Manager {
     pub(crate) fn open_data(&self, volume: &str, work: DataWork) -> Result<Opening, ApiError> {
         let exec = Exec { work: Work::Data(Box::new(work)), ..Exec::default() };
         let opening = self.place_data(&Identity::Manager(self.config.member), volume, Box::new(exec))?;
-        let mut exec = self.with_order(volume, opening.exec)?;
+        let mut exec = self.with_order(&opening.place, opening.exec)?;
         if let Work::Data(work) = &mut exec.work
             && let (DataTask::Restore { .. }, Some(order)) = (&work.task, &mut work.order)
         {
@@ -261,6 +261,7 @@ impl Manager {
         }
         let now = self.now.mono;
         let is_own = end.who == Identity::Manager(self.config.member);
+        self.follow_repository_key(end);
         self.follow_data(end);
         if let Some(lead) = self.lead.as_mut().filter(|_| !end.done) {
             lead.volume_plans.removed.remove(&end.task);

@@ -413,6 +413,10 @@ pub struct Cluster {
     /// Owners of named volumes, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub volumes: Arc<Vec<Volume>>,
+    /// The [fingerprint](crate::repository::RootSecret::fingerprint) of the root repository that has
+    /// the nodes' key; empty: none has.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub keyed_repository: String,
     /// What one team lets another name, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub shares: Arc<Vec<Share>>,

@@ -85,6 +85,7 @@ pub mod probe;
 mod problems;
 pub mod registry;
 pub mod release;
+pub mod repository;
 pub mod request;
 pub mod restore;
 pub mod rollout;

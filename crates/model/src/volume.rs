@@ -2,7 +2,7 @@
 //! The data itself lies where an engine has made it; managers note the owner when the first service
 //! declares the volume.
 //!
-//! Snapshots of the data lie in a restic repository outside the cluster, which an administrator names
+//! Snapshots of the data lie in [restic repositories](crate::repository) outside the cluster, which an administrator names
 //! once (`ClusterSettings::volume_repository`). The agent of the volume's node makes and reads them.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
@@ -450,6 +450,8 @@ pub enum DataTask {
         /// The one that is left empty.
         from: String,
     },
+    /// Add the nodes' key to the [root repository](crate::repository). Idempotent.
+    AddKey,
     /// Make a snapshot. Answered by a [`BackedUp`] as JSON.
     Backup,
     /// Send what another node lacks of the files. Managers join this stream with that of the other
@@ -506,8 +508,11 @@ pub struct VolumeFacts {
 pub struct DataOrder {
     /// The volume's name.
     pub volume: String,
-    /// The secret that says where the repository is: lines of `NAME=VALUE`, as restic reads them in its environment.
+    /// The [root repository](crate::repository): lines of `NAME=VALUE`, as restic reads them in its
+    /// environment. For a backup its password opens nothing. Agents of 0.3 use no other.
     pub repository: Clear,
+    /// In the same form the volume's own repository, or for [`DataTask::AddKey`] the root with the new key.
+    pub target: Clear,
     /// After a backup, forget all but so many snapshots; 0: none.
     pub keep: u32,
     /// The command that verifies the backup, in a container like that of the task; `None`: there is none.
@@ -601,7 +606,7 @@ impl DataTask {
 
     /// Whether it is a step of a move, which no client asks for.
     pub fn is_for_managers(&self) -> bool {
-        matches!(self, Self::Adopt { .. } | Self::Send { .. } | Self::Receive { .. })
+        matches!(self, Self::AddKey | Self::Adopt { .. } | Self::Send { .. } | Self::Receive { .. })
     }
 
     /// Whether nothing is changed by it.
@@ -618,6 +623,7 @@ impl DataTask {
             Self::Remove { .. } => "remove",
             Self::SetAside => "set aside",
             Self::Adopt { .. } => "fail over",
+            Self::AddKey => "add a key to",
             Self::Backup => "back up",
             Self::Send { .. } | Self::Receive { .. } => "copy",
             Self::Restore { .. } => "restore",
@@ -637,6 +643,7 @@ impl fmt::Display for DataWork {
                 write!(f, "the volume with options {}", options.join(" "))?;
             }
             DataTask::Adopt { from } => write!(f, "the files of volume {from}")?,
+            DataTask::AddKey => f.write_str("the key of the nodes")?,
             DataTask::Backup => f.write_str("a snapshot")?,
             DataTask::Send { .. } | DataTask::Receive { .. } => f.write_str("the files")?,
             DataTask::Restore { snapshot, .. } => write!(f, "snapshot {snapshot}")?,

@@ -89,6 +89,7 @@ impl Store {
             | Command::NoteFault { .. }
             | Command::NoteExternal { .. }
             | Command::NoteDelivery { .. }
+            | Command::NoteRepositoryKey(_)
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
             | Command::NoteLoss { .. }

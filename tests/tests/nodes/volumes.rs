@@ -137,7 +137,8 @@ impl Site {
         let ended = || is_so("! kill -0 $(cat /data/reader)");
         wait::until_true("no reader", PATIENCE, ended).expect("it is ended");
         assert!(is_so("! test -e /data/seen"), "half a dump was taken for a whole one");
-        let is_unlocked = || fs::read_dir(directory.join("repository/locks")).expect("locks").count() == 0;
+        let is_unlocked =
+            || fs::read_dir(directory.join("repository/volume-rows/locks")).expect("locks").count() == 0;
         wait::until_true("no lock", PATIENCE, is_unlocked).expect("its node removes it");
     }
 
@@ -418,10 +419,16 @@ fn with_rows(test: &str) -> Option<(Site, tempfile::TempDir)> {
     Some((site, directory))
 }
 
-/// Restic with the repository in a directory.
+/// Restic with the repository of volume `rows`, opened as the manual says.
 fn restic(directory: &Path, args: &[&str]) -> Command {
+    let derive = r#"printf volume-rows | openssl dgst -sha256 -hmac "$0" -r | cut -c1-64"#;
+    let password = run(Command::new("sh").args(["-c", derive, PASSWORD])).expect("a password");
+    restic_at(&directory.join("repository/volume-rows"), password.trim(), args)
+}
+
+fn restic_at(repository: &Path, password: &str, args: &[&str]) -> Command {
     let mut command = Command::new("restic");
-    command.env("RESTIC_PASSWORD", PASSWORD).args(["--no-cache", "--repo"]).arg(directory.join("repository"));
+    command.env("RESTIC_PASSWORD", password).args(["--no-cache", "--repo"]).arg(repository);
     command.arg("--quiet").args(args);
     command
 }
@@ -449,7 +456,7 @@ fn agent_that_is_killed_leaves_no_snapshot_of_half_a_dump() {
     assert!(!backup.wait().expect("it ends").success());
     agent.start().expect("started");
     // The lock goes with restic's own end, or with a listing after it was killed.
-    let locks = directory.path().join("repository/locks");
+    let locks = directory.path().join("repository/volume-rows/locks");
     let has_ended = || {
         ctl.say(&["volume", "snapshots", "rows"]).code == 0
             && fs::read_dir(&locks).expect("locks").count() == 0
@@ -462,7 +469,8 @@ fn agent_that_is_killed_leaves_no_snapshot_of_half_a_dump() {
 fn backup_whose_data_the_repository_lacks_has_failed_and_removes_no_other() {
     let Some((site, directory)) = with_rows("a repository that lacks data") else { return };
     let inside = |path| fs::read_dir(path).expect("a directory").map(|entry| entry.expect("a file").path());
-    let packs = || Vec::from_iter(inside(directory.path().join("repository/data")).flat_map(inside));
+    let packs =
+        || Vec::from_iter(inside(directory.path().join("repository/volume-rows/data")).flat_map(inside));
     let back_up = |hook| site.cluster.ctl().say(&["volume", "backup", "rows", "--hook", hook]);
     assert_eq!(back_up("echo good").code, 0);
     let good = packs();
@@ -476,7 +484,8 @@ fn backup_whose_data_the_repository_lacks_has_failed_and_removes_no_other() {
     let listed = site.ok(&["volume", "snapshots", "rows"]);
     assert_eq!((listed.matches("of a hook").count(), listed.matches("failed").count()), (3, 0), "{listed}");
     // Without an index restic has other words for it.
-    inside(directory.path().join("repository/index")).for_each(|it| fs::remove_file(it).expect("removed"));
+    inside(directory.path().join("repository/volume-rows/index"))
+        .for_each(|it| fs::remove_file(it).expect("removed"));
     let said = site.cluster.ctl().say(&["volume", "backup", "rows"]);
     assert!(said.code == 1 && said.err.contains("lacks data"), "{said:?}");
 }
@@ -524,6 +533,7 @@ fn each_replica_s_copy_has_snapshots_of_its_own() {
 fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
     let Some((site, directory)) = with_rows("a shared repository") else { return };
     let (ctl, directory) = (site.cluster.ctl(), directory.path());
+    run(&mut restic(directory, &["init"])).expect("the other cluster's first backup creates it");
     let theirs = ["backup", "--tag", "volume:rows", "--tag", "cluster:other", "--stdin"];
     for _ in 0..2 {
         let mut theirs = restic(directory, &theirs);
@@ -548,7 +558,7 @@ fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
 
     // Their next backup runs while ours is verified, and ends when ours has been refused a lock.
     let mut theirs = restic(directory, &theirs).stdin(Stdio::piped()).spawn().expect("restic");
-    let locks = directory.join("repository/locks");
+    let locks = directory.join("repository/volume-rows/locks");
     let is_locked = || fs::read_dir(&locks).expect("locks").count() > 0;
     wait::until_true("their lock", PATIENCE, is_locked).expect("it is made");
     site.ok(&["volume", "set", "rows", "--keep", "1", "--verify", CHECK]);
@@ -562,7 +572,7 @@ fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
     assert!(backup.wait().expect("it ends").success());
     assert_eq!(site.ok(&["volume", "snapshots", "rows"]).matches("(another cluster)").count(), 3);
 
-    let damaged = directory.join("repository/snapshots").join("a".repeat(64));
+    let damaged = directory.join("repository/volume-rows/snapshots").join("a".repeat(64));
     fs::write(&damaged, [0; 100]).expect("written");
     let refused = ctl.say(&restore);
     assert!(refused.code != 0 && refused.err.contains("may be the newest"), "{refused:?}");
@@ -602,4 +612,36 @@ fn restore_that_its_agent_leaves_after_the_exchange_restarts_the_service() {
     wait::until_true("rows in the volume itself", PATIENCE, writes).expect("it is restarted");
     assert_ne!(site.running("db"), before);
     wait::until_true("no unfinished volume", PATIENCE, || site.volumes() == 2).expect("it is removed");
+}
+
+#[test]
+fn old_snapshots_in_the_root_are_restored_and_new_ones_lie_in_the_volumes_own_repository() {
+    let Some((site, directory)) = with_rows("a repository for each volume") else { return };
+    let (ctl, directory) = (site.cluster.ctl(), directory.path());
+    let root = directory.join("repository");
+    // As 0.3 wrote it.
+    let dump = ["backup", "--tag", "volume:rows", "--tag", "dump", "--stdin", "--stdin-filename", "rows"];
+    fs::write(directory.join("dump"), "old").expect("written");
+    let input = fs::File::open(directory.join("dump")).expect("a file");
+    assert!(restic_at(&root, PASSWORD, &dump).stdin(input).status().expect("restic").success());
+    let listed = ctl.json(&["volume", "snapshots", "rows"]).expect("a list");
+    let old = listed[0]["id"].as_str().expect("the old snapshot");
+    let has_key = || ctl.say(&["audit", "ls"]).out.contains("end add a key to");
+    wait::until_true("the nodes' key", PATIENCE, has_key).expect("it is added");
+    assert_eq!(fs::read_dir(root.join("keys")).expect("keys").count(), 2);
+
+    site.ok(&["volume", "backup", "rows", "--hook", "printf new"]);
+    for (snapshot, expected) in [(old, "old"), ("latest", "new")] {
+        let hook = ["--hook", "cat > /data/read", "--confirm", "rows"];
+        site.ok(&[&["volume", "restore", "rows", "--snapshot", snapshot], &hook[..]].concat());
+        assert_eq!(site.ok(&["exec", "db", "--", "cat", "/data/read"]), expected);
+    }
+    let read = ["dump", "latest", "rows"];
+    assert_eq!(run(&mut restic(directory, &read)).expect("readable without Orch").trim(), "new");
+    assert_eq!(run(&mut restic_at(&root, PASSWORD, &read)).expect("readable").trim(), "old");
+
+    // As when the share is not mounted.
+    fs::rename(&root, directory.join("away")).expect("moved");
+    let refused = ctl.say(&["volume", "backup", "rows", "--hook", "printf lost"]);
+    assert!(refused.code != 0 && refused.err.contains("restic init") && !root.exists(), "{refused:?}");
 }

@@ -51,6 +51,8 @@ pub struct Agent {
     pub files: Vec<(TaskId, FileAnswer)>,
     /// The certificates that it was given, by secret and version.
     pub certificates: Vec<(String, u64)>,
+    /// The work on volumes that it was given.
+    pub data_work: Vec<model::volume::DataWork>,
     /// Pulls that it got leave for.
     pub granted: Vec<TaskId>,
     /// With which logins.
@@ -111,6 +113,7 @@ impl Agent {
             asked: 0,
             files: Vec::new(),
             certificates: Vec::new(),
+            data_work: Vec::new(),
             granted: Vec::new(),
             logins: Vec::new(),
             sources: Vec::new(),
@@ -246,6 +249,12 @@ impl Agent {
             }
             ManagerMessage::Authority { bundle, renew } => {
                 self.authority = Some((bundle, renew));
+                Vec::new()
+            }
+            ManagerMessage::OpenExec { exec, .. } => {
+                if let model::exec::Work::Data(work) = exec.work {
+                    self.data_work.push(*work);
+                }
                 Vec::new()
             }
             ManagerMessage::Ping => vec![AgentMessage::Pong],

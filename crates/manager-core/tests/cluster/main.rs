@@ -40,6 +40,7 @@ mod traffic;
 mod users;
 mod versions;
 mod volume_failovers;
+mod volume_keys;
 mod volume_moves;
 mod volume_plans;
 mod world;

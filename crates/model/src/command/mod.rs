@@ -159,6 +159,8 @@ pub enum Command {
         /// Why the last message was not taken; empty: it was.
         problem: String,
     },
+    /// The nodes' key was added to the root repository with this fingerprint.
+    NoteRepositoryKey(String),
     /// A backup of a volume has ended.
     NoteBackup {
         /// The volume's name.

@@ -75,6 +75,11 @@ impl Writer<'_> {
         Ok(Answer::Done)
     }
 
+    pub(super) fn note_repository_key(&mut self, fingerprint: &str) -> Outcome {
+        self.put_cluster(Cluster { keyed_repository: fingerprint.to_owned(), ..self.next_cluster()? });
+        Ok(Answer::Done)
+    }
+
     pub(super) fn reseal_login(
         &mut self,
         host: &str,

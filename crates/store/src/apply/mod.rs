@@ -132,6 +132,7 @@ impl Writer<'_> {
             Command::NoteFault { task, release, message } => self.note_fault(*task, *release, message),
             Command::NoteExternal { address, problem } => self.note_external(address, problem),
             Command::NoteDelivery { alert, told, problem } => self.note_delivery(alert, told, problem),
+            Command::NoteRepositoryKey(fingerprint) => self.note_repository_key(fingerprint),
             Command::NoteBackup { volume, problem } => self.note_backup(volume, problem),
             Command::NoteData { volume, note } => self.note_data(volume, *note),
             Command::NoteLoss { volume, lost } => self.note_loss(volume, *lost),

@@ -175,6 +175,7 @@ impl Subject {
             | Command::NoteFault { .. }
             | Command::NoteExternal { .. }
             | Command::NoteDelivery { .. }
+            | Command::NoteRepositoryKey(_)
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
             | Command::NoteLoss { .. }

@@ -5,6 +5,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use model::{
+    repository::{RootSecret, variable},
+    sealed::Clear,
+};
 use serde_json::Value;
 use tests::cluster::{Node, ctl::Ctl};
 use tests::command::run;
@@ -130,7 +134,11 @@ impl Stage {
         let target = self.cluster.dir().join("by-hand");
         let mut restic = Command::new("sh");
         restic.args(["-c", r#"restic restore "$0" --target "$1" && sync -f "$1""#, id]).arg(&target);
-        let by_hand = timed(|| run(restic.envs(super::repository(&self.cluster))))?;
+        let root = super::repository(&self.cluster).map(|(name, value)| format!("{name}={value}\n"));
+        let root = Clear::new(root.concat());
+        let own = RootSecret::new(&root).context("text")?.of_volume(name);
+        restic.envs(str::from_utf8(own.reveal())?.lines().filter_map(variable));
+        let by_hand = timed(|| run(&mut restic))?;
         let ours = timed(|| ctl.ok(&["volume", "restore", name, "--confirm", name]))?;
         fs::remove_dir_all(target)?;
         ctl.ok(&["service", "rm", name])?;

@@ -1,0 +1,100 @@
+//! Which [repository passwords](model::repository) a node gets.
+//!
+//! A backup gets the volume's own password only. Listing and restoring also read the root, where
+//! snapshots of 0.3 lie. Only the admin's password opens the root at first, so the first node that has
+//! listed snapshots with it adds the nodes' key; from then on the admin's password stays on the managers.
+
+use model::{
+    command::Command,
+    exec::{Exec, Work},
+    id::{NodeId, TaskId},
+    identity::Identity,
+    item::ItemKind,
+    repository::RootSecret,
+    request::{ApiError, ErrorCode, ExecEnd, ExecPlace},
+    sealed::Clear,
+    volume::{DataOrder, DataTask, DataWork},
+};
+
+use crate::{Manager, admit::not_found, exec::Opening, proposal::Purpose};
+
+/// What [`DataTask::AddKey`] runs under. No volume has this name, so it interrupts no other work.
+const ROOT: &str = "root repository";
+
+impl Manager {
+    /// [`DataOrder::repository`] and [`DataOrder::target`] for a task on a node.
+    ///
+    /// # Errors
+    /// No repository is declared, or its secret cannot be read.
+    pub(crate) fn repositories(
+        &self,
+        volume: &str,
+        task: &DataTask,
+        node: NodeId,
+    ) -> Result<(Clear, Clear), ApiError> {
+        let secret = self.repository_secret()?;
+        let root = parse(&secret)?;
+        // An agent of 0.3 knows no other repository, and must keep backing up.
+        let is_outdated = self.store.node(node).is_some_and(|node| self.store.has_outdated_agent(node));
+        let repository = match task {
+            DataTask::Backup if !is_outdated => root.without_key(),
+            _ if self.has_nodes_key(&root) => root.for_nodes(),
+            _ => secret.clone(),
+        };
+        Ok((repository, root.of_volume(volume)))
+    }
+
+    /// Has the nodes' key added after a successful listing, and records when that is done.
+    pub(crate) fn follow_repository_key(&mut self, end: &ExecEnd) {
+        let adds_key = end.verb == DataTask::AddKey.verb();
+        let lister = end.node.filter(|_| end.done && end.verb == DataTask::List.verb());
+        if (!adds_key && lister.is_none()) || !self.all_report_own_version() {
+            return;
+        }
+        let Ok(secret) = self.repository_secret() else { return };
+        let Some(root) = RootSecret::new(&secret).filter(|root| !self.has_nodes_key(root)) else { return };
+        match lister {
+            Some(node) => self.add_nodes_key(node, secret.clone(), root.for_nodes()),
+            None if end.done => {
+                self.propose_own(Command::NoteRepositoryKey(root.fingerprint()), Purpose::Nobody);
+            }
+            None => self.warn(format!("the nodes' key was not added to the repository: {}", end.outcome)),
+        }
+    }
+
+    fn add_nodes_key(&mut self, on: NodeId, repository: Clear, target: Clear) {
+        if self.store.node(on).is_none_or(|node| self.store.has_outdated_agent(node)) {
+            return;
+        }
+        let order = Some(DataOrder { repository, target, ..DataOrder::default() });
+        let work = DataWork { task: DataTask::AddKey, order, ..DataWork::default() };
+        let exec = Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() });
+        let (task, label, node) = (TaskId::default(), ROOT.to_owned(), self.node_name(on));
+        let place = ExecPlace { stream: 0, task, label, on, node, chosen: false };
+        let opening = Opening { identity: Identity::Manager(self.config.member), exec, place };
+        // If the node has just disconnected, the next listing tries again.
+        let _ = self.attend(ROOT, vec![opening], false);
+    }
+
+    fn has_nodes_key(&self, root: &RootSecret<'_>) -> bool {
+        let keyed = self.store.cluster().map_or("", |cluster| &cluster.keyed_repository);
+        !keyed.is_empty() && keyed == root.fingerprint()
+    }
+
+    fn repository_secret(&self) -> Result<Clear, ApiError> {
+        let name = self.store.cluster().map_or("", |cluster| &cluster.settings.volume_repository);
+        if name.is_empty() {
+            let message =
+                "nobody has said where snapshots of volumes are kept: orchctl volume repository SECRET";
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
+        let secret = self.store.item(ItemKind::Secret, name).ok_or_else(|| not_found("secret", name))?;
+        let value = self.unseal(secret, secret.newest().number);
+        value.map_err(|error| ApiError::new(ErrorCode::Conflict, format!("secret {name}: {error}")))
+    }
+}
+
+fn parse(secret: &Clear) -> Result<RootSecret<'_>, ApiError> {
+    let message = "the repository's secret is no text; write lines of NAME=VALUE";
+    RootSecret::new(secret).ok_or_else(|| ApiError::new(ErrorCode::Conflict, message))
+}
