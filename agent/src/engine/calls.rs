@@ -203,7 +203,7 @@ impl Engine {
         let mut files = self.files(request)?;
         self.is_what_was_signed(request).await?;
         self.has_free_ports(request).await?;
-        self.are_mounted(&request.spec).await?;
+        self.are_mounted(request).await?;
         self.has_slot_data(request).await?;
         self.has_no_predecessor(request).await?;
         let request = self.with_places(request).await?;
@@ -690,6 +690,7 @@ mod tests {
             data: Default::default(),
             devices: Vec::new(),
             networks: Vec::new(),
+            required_volumes: Vec::new(),
             spec: Arc::new(ContainerSpec { secrets, ..ContainerSpec::default() }),
         };
         for has_selinux in [false, true] {

@@ -188,6 +188,7 @@ mod tests {
                 data: Default::default(),
                 devices: vec!["site.example/card=0".into()],
                 networks: Vec::new(),
+                required_volumes: Vec::new(),
                 spec: Arc::new(spec),
             };
             let refusal = engine.call(EngineCall::Create(Box::new(request))).await.unwrap_err();

@@ -261,6 +261,7 @@ mod tests {
             data: Default::default(),
             devices: Vec::new(),
             networks: Vec::new(),
+            required_volumes: Vec::new(),
             spec: Arc::new(ContainerSpec { mounts, ..ContainerSpec::default() }),
         };
         let error = resolved(&request, "x", &[], Some(&holds)).unwrap_err();

@@ -80,6 +80,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        required_volumes: Vec::new(),
         previous_image: None,
         pin: None,
         ids: Vec::new(),
@@ -99,6 +100,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         data: Default::default(),
         devices: Vec::new(),
         networks: Vec::new(),
+        required_volumes: Vec::new(),
         spec,
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use agent_core::{
-    engine::{EngineCall, EngineError, EngineErrorKind},
+    engine::{ContainerRequest, EngineCall, EngineError, EngineErrorKind},
     labels::{CLUSTER, NODE},
 };
 use bollard::{
@@ -17,9 +17,10 @@ use bollard::{
     query_parameters::{ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions},
 };
 use model::{
-    container::{ContainerSpec, MountSource},
+    container::MountSource,
     hidden::concealed_option,
     volume::{VolumeFacts, VolumeOptions, set_aside_of, unfinished_of},
+    volume_copy::missing_message,
 };
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
@@ -178,14 +179,21 @@ impl Engine {
     /// write below, on the node's own disk.
     ///
     /// # Errors
-    /// One of them is not, or a volume of that name lies elsewhere than a mount says.
-    pub(super) async fn are_mounted(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
+    /// One of them is not, a volume of that name lies elsewhere than a mount says, or a required
+    /// volume is missing.
+    pub(super) async fn are_mounted(&self, request: &ContainerRequest) -> Result<(), EngineError> {
+        let spec = &request.spec;
         let missing = |message| EngineError { kind: EngineErrorKind::MountMissing, message };
         for name in spec.volume_names() {
             let client = self.client().await.map_err(|error| sorted(Doing::Create, &error))?;
             let volume = match client.inspect_volume(name).await {
                 Ok(volume) => volume,
-                Err(error) if sorted(Doing::Use, &error).kind == EngineErrorKind::NotFound => continue,
+                Err(error) if sorted(Doing::Use, &error).kind == EngineErrorKind::NotFound => {
+                    if request.required_volumes.iter().any(|required| required == name) {
+                        return Err(missing(missing_message(name)));
+                    }
+                    continue;
+                }
                 Err(error) => return Err(sorted(Doing::Use, &error)),
             };
             if spec.mounts.iter().any(|mount| is_another(&volume, &mount.source)) {

@@ -34,7 +34,7 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
     },
-    /// Say which node has a volume from now on, when the one that had it will not come back. Copies nothing
+    /// Confirm that a volume's services start with what a node has of it, or with an empty volume. Copies nothing
     SetHome {
         /// The volume
         name: String,

@@ -73,21 +73,22 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             let home = get_node(&client, node).await?.node;
             let host = &home.facts.hostname;
             output::note(format!(
-                "services with volume {name} will run on {host}, with what that node has of it: nothing is copied"
+                "services with volume {name} will start with what {host} has of it, or with an empty volume: nothing is copied"
             ));
             let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
             let mounts = |spec: &&ServiceSpec| spec.template.container.has_volume(&name);
             let users: Vec<&ServiceSpec> =
                 services.iter().map(|row| &*row.service.spec).filter(mounts).collect();
-            users.iter().filter_map(|spec| loses_copies(spec, &name)).for_each(output::warn);
+            // The managers never take the replicas' own copies away for a fresh start.
+            if home.facts.volumes.contains(&name) {
+                users.iter().filter_map(|spec| loses_copies(spec, &name)).for_each(output::warn);
+            }
             let typed = match confirm {
                 Some(typed) => typed,
                 None => terminal::line("the volume's name, to go on: ", "--confirm NAME")?,
             };
             check_confirmation(Some(&typed), &name)?;
-            let mut settings = network::settings(&client).await?;
-            settings.volume_homes.insert(name.clone(), home.id);
-            client.change(Request::SetSettings(settings)).await?;
+            client.change(Request::SetVolumeHome { volume: name.clone(), node: home.id.to_string() }).await?;
             let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
             match volumes.iter().find(|volume| volume.spec.name == name) {
                 Some(volume) => volume.spec.why_suspended().into_iter().for_each(output::note),
@@ -97,7 +98,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
                 None => {}
             }
             let document = serde_json::json!({ "volume": name, "node": home.id });
-            session.print(&document, || format!("{name} is at home on {host}"));
+            session.print(&document, || format!("volume {name} is confirmed on {host}"));
         }
         VolumeCommand::Create(create) => data::create(session, &client, create).await?,
         VolumeCommand::Inspect { name, node } => data::inspect(session, &client, name, node).await?,
@@ -150,7 +151,7 @@ fn check_confirmation(typed: Option<&str>, name: &str) -> Result<(), Failure> {
 /// That a service has a copy of a volume for each replica, and one home would end that.
 fn loses_copies(spec: &ServiceSpec, volume: &str) -> Option<String> {
     let Mode::Replicated(count @ 2..) = spec.mode else { return None };
-    (spec.job.is_none() && spec.template.container.writes_volume(volume)).then(|| {
+    (spec.job.is_none() && !spec.has_a_node_each() && spec.template.container.writes_volume(volume)).then(|| {
         format!(
             "all {count} replicas of service {} will have this one copy, or wait: those on other nodes are \
              stopped and leave their own",

@@ -217,5 +217,6 @@ pub fn status() -> ClusterStatus {
         services: 0,
         tasks_running: (0, 0),
         waiting: Vec::new(),
+        confirmed_volumes: Vec::new(),
     }
 }

@@ -135,6 +135,9 @@ pub struct ContainerRequest {
     pub networks: Vec<NetworkRoute>,
     /// The anonymous volumes to mount by name, and what must exist before the container does.
     pub data: SlotData,
+    /// Named volumes that have had data here. If one is missing, the call fails with
+    /// [`EngineErrorKind::MountMissing`] instead of creating it.
+    pub required_volumes: Vec<String>,
     /// Everything else.
     pub spec: Arc<ContainerSpec>,
 }
@@ -294,7 +297,7 @@ pub enum EngineErrorKind {
     PullBlocked,
     /// A host port is in use.
     PortTaken,
-    /// A bind mount's source does not exist.
+    /// A bind mount's source or a required volume does not exist.
     MountMissing,
     /// Another orchestrator's container of the same service still writes to a volume, or a network
     /// that was removed still has the name or the addresses; that is waited for.

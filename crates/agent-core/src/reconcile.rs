@@ -312,6 +312,7 @@ fn request(task: &Task, cluster: ClusterId, traffic: &Traffic) -> ContainerReque
         devices: assignment.devices.clone(),
         networks: spec.networks.iter().filter_map(|name| traffic.network(name)).cloned().collect(),
         data: task.slot_data(assignment),
+        required_volumes: task.required_volumes().map(str::to_owned).collect(),
         spec: spec.clone(),
     }
 }

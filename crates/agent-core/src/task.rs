@@ -307,6 +307,16 @@ impl Task {
         self.assignment.as_ref().map(|a| &*a.container)
     }
 
+    /// The volumes that the engine must not create for the next container. After a restart of the
+    /// agent that is all of them: a container may have run whose record was never written.
+    pub(crate) fn required_volumes(&self) -> impl Iterator<Item = &str> {
+        let may_have_run = self.resumed || !self.observed.container.is_empty();
+        self.assignment.iter().flat_map(move |assignment| {
+            let is_listed = |name: &str| assignment.required_volumes.iter().any(|listed| listed == name);
+            assignment.container.volumes().filter(move |name| may_have_run || is_listed(name))
+        })
+    }
+
     /// The engine's whole list of this task's containers. What is not on it is doubted, not forgotten: a call may have
     /// made it after the list was taken.
     pub(crate) fn listed(&mut self, views: &[ContainerView], context: &mut Context<'_>) {

@@ -9,6 +9,7 @@ use model::{
     service::Slot,
     task::{REPLACED_BEFORE_RESTORE, TaskState},
     time::Instant,
+    volume_copy::missing_message,
 };
 
 use planted::Bug;
@@ -200,7 +201,7 @@ impl Agent {
                 let mut names = task.spec().into_iter().flat_map(|spec| &spec.networks);
                 let Some(name) = names.find(|name| self.traffic.network(name).is_none()) else {
                     self.is_not_replaced(id, now)?;
-                    self.has_reported_loss(id, now)?;
+                    self.has_required_volumes(id, now)?;
                     return self.files_ready(id, now).inspect_err(|_| self.note_wait(id, now));
                 };
                 task.observed.message = format!("waits for this node's addresses in network {name}");
@@ -243,21 +244,22 @@ impl Agent {
         Err(None)
     }
 
-    /// The engine makes an empty volume in place of one that is gone. Managers must have heard of
-    /// the loss by then, or its backups would displace the good ones. In a session they have.
-    fn has_reported_loss(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
-        let may_have_run = |task: &&mut Task| task.resumed || !task.observed.container.is_empty();
-        let Some(task) = self.tasks.get_mut(&id).filter(may_have_run) else { return Ok(()) };
-        let is_kept = |mount: &&Mount| !mount.cache;
-        let mut mounts = task.spec().into_iter().flat_map(|spec| &spec.mounts).filter(is_kept);
-        let lost = mounts.find_map(|mount| match &mount.source {
-            MountSource::Volume(name) if self.facts.lacks_volume(name) => Some(name),
-            _ => None,
-        });
-        let Some(name) = lost.filter(|_| self.session.open().is_none()) else { return Ok(()) };
-        task.observed.message = format!("volume {name} is gone; waits for a manager to hear of it");
+    /// The engine would create an empty volume in place of one that is gone. The task is rejected,
+    /// and the managers hold its successor back. Without managers it waits for the volume's return.
+    fn has_required_volumes(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
+        let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        let Some(name) = task.required_volumes().find(|name| self.facts.lacks_volume(name)) else {
+            return Ok(());
+        };
+        let message = missing_message(name);
         self.starts.release(id);
-        Err(Some(now + LOOK_AGAIN))
+        if self.session.open().is_none() {
+            task.observed.message = message;
+            return Err(Some(now + LOOK_AGAIN));
+        }
+        task.reject(message);
+        self.dirty.insert(id);
+        Err(None)
     }
 
     /// Managers give devices and volumes away again when a node stays away. What ran there meanwhile

@@ -319,6 +319,7 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
                 let (source, target) = (MountSource::Volume(name.into()), "/data".into());
                 spec.mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
             }
+            ("required", name) => wanted.required_volumes.push(name.into()),
             ("replica", _) => wanted.is_replica = true,
             ("hook", _) => wanted.slot = model::service::Slot::HOOK,
             ("restored", _) => wanted.is_restored = true,

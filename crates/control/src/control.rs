@@ -306,7 +306,8 @@ impl Control {
             };
             let concerned = |service: &&Service| {
                 let moves = service.is_rolling() || self.soft.moving.contains(&service.id);
-                moves || home::is_declared(store, service) || may_wait(service)
+                let waits_for_volume = self.soft.waiting_for_home.contains(&service.id);
+                moves || waits_for_volume || home::is_declared(store, service) || may_wait(service)
             };
             self.services.extend(store.services().filter(concerned).map(|service| (service.id, 0)));
             // A policy may allow fewer connections.

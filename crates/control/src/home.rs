@@ -17,6 +17,7 @@ use model::{
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     task::{Task, TaskState},
     volume::{MoveStep, VolumeMove},
+    volume_copy::confirm_command,
 };
 use store::Store;
 
@@ -24,6 +25,7 @@ use crate::{
     failover,
     local_data::{self, Pin},
     reconcile::slot::{is_on_lost_node, is_surplus},
+    volume_loss,
     words::node_name,
     writers::share_a_node,
 };
@@ -99,9 +101,11 @@ fn of_volumes(store: &Store, service: &Service, template: &TaskTemplate, slot: S
         return at(node, volume);
     }
     let last = last_of(store, service, template, slot).and_then(|task| task.node);
+    let last = last.filter(|node| !volume_loss::is_abandoned(store, template, *node));
     let is_removed = |node: NodeId| {
         let lacks = |node: &Node| node.state == NodeState::Ready && node.facts.lacks_volume(volume);
         store.node(node).is_some_and(lacks)
+            && store.confirmed_nodes(volume).all(|confirmed| confirmed != node)
             && !store.tasks_of_slot(service.id, slot).any(Task::may_have_container)
     };
     if let Some(node) = last.filter(|node| !is_removed(*node)) {
@@ -339,6 +343,7 @@ fn narrow(store: &Store, service: &Service, template: &TaskTemplate, volume: &st
                 .is_some_and(|it| it.container.writes_volume(volume))
         })
     };
+    prefer(&|node| store.confirmed_nodes(volume).any(|confirmed| confirmed == node));
     prefer(&|node| !is_of_others(store, service, volume, node));
     prefer(&|node| admits(node) && is_written(node));
     let Some(job) = &service.job else { return };
@@ -409,7 +414,7 @@ fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
     let tasks = users(store, service, volume)
         .flat_map(|other| store.tasks_of_service(other.id).filter(move |task| makes(other, task)));
     let has = store.nodes().filter(|node| node.facts.volumes.contains(volume));
-    has.map(|node| node.id).chain(tasks.filter_map(|task| task.node)).collect()
+    has.map(|node| node.id).chain(store.confirmed_nodes(volume)).chain(tasks.filter_map(|task| task.node)).collect()
 }
 
 /// The nodes on which other services write to a volume that this one only reads.
@@ -594,11 +599,12 @@ fn removed_home(store: &Store, service: &Service, slot: Slot) -> Option<NodeId> 
     if !is_replica || declared(store, template).next().is_some() {
         return None;
     }
-    last_of(store, service, template, slot)?.node.filter(|node| store.node(*node).is_none())
+    let node = last_of(store, service, template, slot)?.node?;
+    (store.node(node).is_none() && !volume_loss::is_abandoned(store, template, node)).then_some(node)
 }
 
-/// Whether a replica waits for its data, which was on a removed node. Whoever scales it away then,
-/// and keeps others, gives that data up: a home for the volume would stop or move those.
+/// Whether a replica waits for its data, which was on a removed node. It is the first to be scaled
+/// away.
 pub(crate) fn waits_for_removed(store: &Store, service: &Service, slot: Slot) -> bool {
     store.tasks_of_slot(service.id, slot).any(|task| task.is_active() && task.node.is_none())
         && removed_home(store, service, slot).is_some()
@@ -616,19 +622,14 @@ pub(crate) fn removed(store: &Store, service: &Service, slot: Slot) -> Option<St
 /// The same, and how the service gets a replica in its place.
 pub(crate) fn how_to_give_up(store: &Store, service: &Service, slot: Slot) -> Option<String> {
     let removed = removed(store, service, slot)?;
-    let (name, template) = (&service.spec.name, &service.spec.template);
-    let stays = |number: &u32| !waits_for_removed(store, service, Slot::Replica(*number));
-    let (fewer, all) = (service.slots().filter(stays).count().max(1), service.slots().count());
+    let template = &service.spec.template;
+    let volume = volumes(template).next()?;
     let beside = nodes_beside(store, service, template, slot);
-    let found = volumes(template).find_map(|volume| {
-        let node = holders(store, service, volume).into_iter().find(|node| !beside.contains(node))?;
-        Some(format!("; that one goes on with volume {volume} of node {}", node_name(store, node)))
-    });
-    Some(format!(
-        "{removed}; to give that copy up and start another replica: orchctl scale {name}={fewer}, then orchctl \
-         scale {name}={all}{}",
-        found.unwrap_or_default()
-    ))
+    let (start, node) = match store.nodes_with_volume(volume).find(|node| !beside.contains(node)) {
+        Some(node) => (format!("the copy on node {}", node_name(store, node)), node_name(store, node)),
+        None => ("an empty volume".to_owned(), "NODE".to_owned()),
+    };
+    Some(format!("{removed}; to start this replica with {start}: {}", confirm_command(volume, &node)))
 }
 
 /// The task of the slot's newest container that had one of the template's volumes.

@@ -52,6 +52,7 @@ mod unready;
 mod update;
 mod upgrade;
 mod volume_backup;
+mod volume_loss;
 mod words;
 mod writers;
 
@@ -78,4 +79,5 @@ pub use volume_backup::{
     backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
 };
 pub use words::with_cause;
+pub use volume_loss::required_volumes;
 pub use writers::{two_writers, two_writers_on_return, writers_meeting_on};

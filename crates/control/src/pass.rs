@@ -32,7 +32,7 @@ use crate::{
     room::StuckByNode,
     scheduler::{Batch, Want, nodes::Nodes, place_restart},
     slots::SLACK,
-    sole_writer, stack, standby, upgrade, words, writers,
+    sole_writer, stack, standby, upgrade, volume_loss, words, writers,
 };
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.
@@ -473,6 +473,10 @@ impl Pass<'_> {
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         let home = home::of(self.store, fill.service, template, fill.slot);
+        if let Some(message) = volume_loss::waits(self.store, fill.service, template, (fill.slot, &home)) {
+            self.soft.waiting_for_home.insert(fill.service.id);
+            return Err(PendingReason { message, ..PendingReason::default() });
+        }
         let has_volumes =
             template.container.volumes().next().is_some() && matches!(fill.slot, Slot::Replica(_));
         // The state does not show yet where this plan has put the others.

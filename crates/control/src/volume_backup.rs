@@ -140,7 +140,7 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
             node.facts.hostname
         );
     }
-    let why = format!("it was removed from its node, so {user} begins with an empty one{way_back}");
+    let why = format!("the data of {user} was removed from its node{way_back}");
     Some(Waiting::new(format!("volume {name}"), why, since))
 }
 

@@ -276,7 +276,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         }
         ["forget", name] => {
             let id = node(world, name);
+            for note in world.store.losses_of_node_removal(id) {
+                world.must(note);
+            }
             world.must(Command::RemoveNode { id, force: true });
+        }
+        ["confirm", volume, name] => {
+            world.must(world.store.confirmation(volume, node(world, name)));
         }
         ["service", name, options @ ..] => {
             let mut spec = plain(name);

@@ -94,6 +94,7 @@ impl Manager {
                 Err(refusal) => Err(refusal.into()),
                 Ok(()) => {
                     self.note_owners(&command);
+                    self.note_copies_lost_by(&command);
                     let purpose = self.purpose_of(handle, &command);
                     self.propose_for(&asked, command, purpose)
                 }
@@ -232,6 +233,7 @@ impl Manager {
                 let spec = self.pinned(self.in_a_network(spec, Some(&old.spec)))?;
                 self.has_one_writer(Some(old), None, &spec)?;
                 keeps_options(&old.spec, &spec)?;
+                self.check_replaced_volumes(&old.spec.name, &old.spec, &spec)?;
                 if let Some(why) = control::excludes_home(&self.store, old, &spec) {
                     let has_same_mounts =
                         old.spec.template.container.mounts == spec.template.container.mounts;
@@ -281,6 +283,7 @@ impl Manager {
             Request::MoveVolume { volume, to, replace } => {
                 self.move_volume(volume, to.as_deref(), replace)?
             }
+            Request::SetVolumeHome { volume, node } => self.set_volume_home(&volume, &node)?,
             Request::Delete { kind, name } => {
                 if kind == ObjectKind::Volume {
                     self.store.may_forget_volume(&name)?;

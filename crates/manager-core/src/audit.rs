@@ -330,6 +330,9 @@ fn detail(store: &Store, request: &Request) -> Option<String> {
                 settings.volume_homes.iter().find(|(name, it)| known.get(*name) != Some(it))?;
             Some(format!("home of volume {volume}: {}", store.node(*home)?.facts.hostname))
         }
+        Request::SetVolumeHome { node, .. } => {
+            Some(format!("node {}", store.resolve_node(node).ok()?.facts.hostname))
+        }
         _ => None,
     }
 }

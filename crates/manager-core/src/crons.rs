@@ -26,6 +26,7 @@ impl Manager {
             self.host_ports_are_free(None, &spec.job)?;
         }
         old.map_or(Ok(()), |old| keeps_options(old, &spec.job))?;
+        old.map_or(Ok(()), |old| self.check_replaced_volumes(&spec.name, old, &spec.job))?;
         runs_have_one_writer(self.store.cron_by_name(&spec.name), &spec)?;
         let job = self.signed(self.pinned(self.in_a_network(spec.job.clone(), old))?, &spec.name, None);
         let spec = if job == spec.job { spec } else { Arc::new(CronSpec { job, ..(*spec).clone() }) };

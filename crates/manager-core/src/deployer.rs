@@ -102,7 +102,7 @@ fn need(request: &Request) -> Need<'_> {
             Need::Never("change or run crons")
         }
         Request::Rebalance => Need::Never("move replicas"),
-        Request::MoveVolume { .. } => Need::Never("move volumes"),
+        Request::MoveVolume { .. } | Request::SetVolumeHome { .. } => Need::Never("move volumes"),
         Request::Join(_) => Need::Never("join"),
         Request::RenewCertificate { .. } | Request::Reenrol(_) => Need::Never("have a certificate"),
         Request::ListServices => Need::Never("list services"),

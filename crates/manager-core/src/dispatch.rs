@@ -233,6 +233,7 @@ impl Manager {
                 Slot::HOOK => task.created < at,
                 _ => is_replica && is_restored(at),
             }),
+            required_volumes: control::required_volumes(&self.store, task),
             pin,
             previous_image,
             ids: Vec::new(),

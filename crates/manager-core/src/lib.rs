@@ -78,6 +78,8 @@ mod unprotected;
 mod users;
 mod versions;
 mod views;
+mod volume_changes;
+mod volume_copies;
 mod volume_data;
 mod volume_failovers;
 mod volume_keys;

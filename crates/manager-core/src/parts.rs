@@ -17,7 +17,8 @@ pub(crate) fn size_beside_container(assignment: &Assignment) -> usize {
         None => 0,
     };
     let registry = assignment.registry.host().map_or(0, str::len);
-    let ids: usize = assignment.ids.iter().chain(&assignment.devices).map(|id| id.len() + 2).sum();
+    let names = assignment.ids.iter().chain(&assignment.devices).chain(&assignment.required_volumes);
+    let ids: usize = names.map(|id| id.len() + 2).sum();
     let previous = assignment.previous_image.as_ref().map_or(0, String::len);
     FIXED + assignment.service_name.len() + assignment.node_name.len() + pin + previous + registry + ids
 }
@@ -99,6 +100,7 @@ mod tests {
             restart: RestartPolicy::default(),
             is_replica: false,
             is_restored: false,
+            required_volumes: Vec::new(),
             previous_image: None,
             pin: Some(ImagePin::Digest("d".repeat(200))),
             ids: vec!["i".repeat(71); MAX_IDS],

@@ -77,6 +77,8 @@ pub(crate) enum Purpose {
     Certificate,
     /// How far a volume has come on its way to another node, or with a dump.
     VolumeMove,
+    /// The state of a node's copy of a volume.
+    VolumeLoss,
     /// A volume that makes room for others: until it is applied, a share of it waits.
     Forget(Resource),
     /// Nobody.
@@ -330,6 +332,7 @@ impl Manager {
             | Purpose::Keys
             | Purpose::Certificate
             | Purpose::VolumeMove
+            | Purpose::VolumeLoss
             | Purpose::Forget(_)
             | Purpose::Nobody
             | Purpose::BeginAudit => {}
@@ -363,7 +366,7 @@ impl Manager {
             Purpose::About { member } => self.on_about_recorded(member),
             Purpose::Restore => self.on_restore_recorded(),
             Purpose::Keys => self.on_key_step_applied(),
-            Purpose::Certificate | Purpose::VolumeMove | Purpose::Forget(_) | Purpose::Nobody => {
+            Purpose::Certificate | Purpose::VolumeMove | Purpose::VolumeLoss | Purpose::Forget(_) | Purpose::Nobody => {
                 self.log_rejection(&entry.command, applied.outcome)
             }
             Purpose::BeginAudit => {}

@@ -75,6 +75,7 @@ impl Manager {
 
     /// Keeps what is new of a node's own tasks.
     pub(crate) fn take_reports(&mut self, connection: u64, reports: Vec<TaskReport>) {
+        self.note_copies_in_reports(connection, &reports);
         let is_upgrading = !self.runs_one_version();
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         for TaskReport { task: id, mut observed } in reports {
@@ -129,6 +130,7 @@ impl Manager {
         }
         let lost: Vec<String> =
             known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
+        self.note_copies_in_facts(node, &facts);
         lost.into_iter().for_each(|volume| self.note_loss(node, volume));
         facts
     }

@@ -129,6 +129,11 @@ impl Session {
     pub(crate) fn set_facts(&mut self, facts: Facts) {
         self.last_facts = facts;
     }
+
+    /// The newest facts that the agent has sent, which may not be in the log yet.
+    pub(crate) fn latest_facts(&self) -> &Facts {
+        self.facts.as_ref().unwrap_or(&self.last_facts)
+    }
 }
 
 /// By how much a clock is wrong.

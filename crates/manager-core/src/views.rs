@@ -190,6 +190,10 @@ impl Manager {
             tasks_running: (0, 0),
             waiting: self.managers_waiting(),
             volumes_without_backup: Vec::new(),
+            confirmed_volumes: (cluster.volume_copies.keys())
+                .filter(|volume| self.store.confirmed_nodes(volume).next().is_some())
+                .cloned()
+                .collect(),
         })
     }
 

@@ -263,6 +263,7 @@ impl Manager {
         let is_own = end.who == Identity::Manager(self.config.member);
         self.follow_repository_key(end);
         self.follow_data(end);
+        self.note_copy_provided(end);
         if let Some(lead) = self.lead.as_mut().filter(|_| !end.done) {
             lead.volume_plans.removed.remove(&end.task);
         }
@@ -370,7 +371,7 @@ impl Manager {
     }
 
     /// A node no longer has a volume, by a new disk or by hand. If it is the volume's home, its
-    /// engine makes an empty one for the next container.
+    /// backups are suspended and the loss is reported.
     pub(crate) fn note_loss(&mut self, node: NodeId, volume: String) {
         self.suspend_backups_on(node, &volume);
         let was_asked = self.lead.as_mut().is_some_and(|lead| lead.volume_plans.removed.remove(&volume));

@@ -58,8 +58,13 @@ impl Manager {
                 && !spec.template.container.has_volume(&volume.name)
                 && self.store.may_forget_volume(&volume.name).is_ok()
         };
-        let unused = cluster.volumes.iter().map(|volume| &volume.spec).filter(is_unused);
         let surplus = (cluster.volumes.len() + more).saturating_sub(MAX_VOLUMES - SPARE);
-        unused.take(surplus).map(|volume| volume.name.clone()).collect()
+        if surplus == 0 {
+            return Vec::new();
+        }
+        let mut unused: Vec<_> = cluster.volumes.iter().map(|volume| &volume.spec).filter(is_unused).collect();
+        // The record of a loss goes with the volume's name, so those names go last.
+        unused.sort_by_key(|volume| cluster.volume_copies.contains_key(&volume.name));
+        unused.into_iter().take(surplus).map(|volume| volume.name.clone()).collect()
     }
 }

@@ -417,6 +417,9 @@ pub struct Cluster {
     /// the nodes' key; empty: none has.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub keyed_repository: String,
+    /// Copies of volumes that are lost, or whose fresh start is confirmed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_copies: Arc<crate::volume_copy::CopyStates>,
     /// What one team lets another name, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub shares: Arc<Vec<Share>>,

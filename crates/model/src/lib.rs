@@ -108,3 +108,4 @@ pub mod traffic;
 pub mod validate;
 pub mod version;
 pub mod volume;
+pub mod volume_copy;

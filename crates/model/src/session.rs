@@ -70,6 +70,9 @@ pub struct Assignment {
     /// Nor is a hook.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restored: bool,
+    /// Named volumes that have had data on this node: its engine must not create them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub required_volumes: Vec<String>,
     /// What the image's tag means.
     pub pin: Option<ImagePin>,
     /// The image of the release that a rollback goes to, as it is pulled: the node does not remove
@@ -670,6 +673,7 @@ mod tests {
             restart: RestartPolicy::default(),
             is_replica: false,
             is_restored: false,
+            required_volumes: Vec::new(),
             previous_image: None,
             pin: None,
             ids: Vec::new(),

@@ -166,6 +166,8 @@ bugs! {
     AvailabilityIgnored,
     /// A ping of the engine stays due until it is answered.
     PingStaysDue,
+    /// A task is placed although the volume that had its data is recorded as lost.
+    LostVolumeIgnored,
     /// A slot is filled while its old container is still being stopped.
     StopNotAwaited,
     /// New tasks are placed on nodes whose agents are outdated.

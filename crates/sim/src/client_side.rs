@@ -86,6 +86,7 @@ impl World {
             self.workload.pipelines.as_mut().and_then(|pipelines| pipelines.step(Self::operator()));
         let of_data = self.checks.frontier().and_then(|store| {
             let request = self.databases.as_mut().map(|databases| databases.step(store));
+            let request = request.or_else(|| Some(self.prunes.as_mut()?.step(store)));
             let request = request.or_else(|| self.workload.global_release(store));
             let request = request.or_else(|| self.workload.storage.as_mut()?.step(store));
             Some((Self::operator(), request.or_else(|| Some(self.application.as_mut()?.step(store)))?))

@@ -25,6 +25,8 @@ pub(crate) const TURN: Time = 2 * MS;
 const DATABASES: u64 = 12;
 /// One in so many has an application with shared volumes.
 const APPLICATIONS: u64 = 24;
+/// One in so many has volumes that are pruned.
+const PRUNES: u64 = 48;
 /// One in so many has releases that only routers can tell from good ones.
 const ERRORS: u64 = 48;
 /// One in so many ends its storm without managers.
@@ -114,6 +116,8 @@ pub struct Knobs {
     pub databases: bool,
     /// In the place of the databases there is an application whose services share volumes.
     pub application: bool,
+    /// In place of the databases there are services whose volumes are pruned, and a node is removed.
+    pub prunes: bool,
     /// Beside the databases: all managers are lost once, and restored from an older backup.
     pub restores: bool,
     /// At the end of the storm all managers are away for long, and containers crash.
@@ -200,6 +204,7 @@ impl Knobs {
         let knobs = Self {
             databases: false,
             application: false,
+            prunes: false,
             restores: false,
             errors: false,
             outage: false,
@@ -269,6 +274,10 @@ impl Knobs {
         }
         if rough && seed % OUTAGES == 11 {
             return Self { outage: true, fault_secs: knobs.fault_secs + OUTAGE, ..knobs };
+        }
+        if rough && seed % PRUNES == 44 {
+            let knobs = knobs.with_databases(&mut rng);
+            return Self { prunes: true, fault_secs: knobs.fault_secs / 2, ..knobs };
         }
         if seed % APPLICATIONS == 2 {
             let knobs = knobs.with_databases(&mut rng);

@@ -45,6 +45,7 @@ mod manager_side;
 mod network;
 mod pipelines;
 mod policies;
+mod prunes;
 mod queue;
 mod report;
 mod restores;

@@ -52,6 +52,9 @@ struct Seeds {
     /// Of those, only the ones whose managers are restored from a backup
     #[arg(long, requires = "databases", conflicts_with = "application")]
     restores: bool,
+    /// Of those, only the ones whose volumes are pruned
+    #[arg(long, requires = "databases", conflicts_with_all = ["application", "restores"])]
+    prunes: bool,
     /// Only seeds whose worlds release a global service
     #[arg(long, conflicts_with_all = ["seed", "kept", "trace", "databases"])]
     global: bool,
@@ -192,7 +195,7 @@ fn seeds(options: &Seeds) -> bool {
                 [options.databases, options.application, options.restores, options.global, options.zones];
             let has =
                 [knobs.databases, knobs.application, knobs.restores, knobs.global_releases, knobs.zones];
-            asked.into_iter().zip(has).all(|(asked, has)| has || !asked)
+            asked.into_iter().zip(has).all(|(asked, has)| has || !asked) && (knobs.prunes || !options.prunes)
         };
         ((from..).filter(|seed| is_wanted(&world(*seed).knobs)).take(seeds as usize).collect(), 0)
     } else {

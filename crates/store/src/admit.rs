@@ -93,6 +93,8 @@ impl Store {
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
             | Command::NoteLoss { .. }
+            | Command::NoteCopy { .. }
+            | Command::ConfirmVolume { .. }
             | Command::NoteData { .. }
             | Command::MoveVolume { .. }
             | Command::NoteCertificate { .. }

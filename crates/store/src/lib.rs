@@ -27,6 +27,7 @@ mod requests;
 mod resolve;
 mod snapshot;
 mod store;
+mod volume_copies;
 mod welcome;
 mod write;
 

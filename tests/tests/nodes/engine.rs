@@ -188,4 +188,12 @@ fn volume_that_a_prune_has_removed_is_missed() {
     all.or_else(|_| engine.docker(&["volume", "prune", "--force"])).expect("pruned");
     let told = || site.ok(&["status"]).contains("volume rows");
     tests::wait::until_true("the loss", PATIENCE, told).expect("it is told");
+
+    site.ok(&["scale", "--detach", "web=1"]);
+    let confirm = ["volume", "set-home", "rows", site.node().name(), "--confirm", "rows"];
+    let waits = || site.ok(&["why", "web"]).contains(&confirm.join(" "));
+    tests::wait::until_true("the command", PATIENCE, waits).expect("it is named");
+    assert!(engine.lines(&["volume", "ls", "--quiet"]).expect("listed").is_empty());
+    site.ok(&confirm);
+    site.cluster.wait_one_per_slot("web", 1, PATIENCE).expect("it starts");
 }

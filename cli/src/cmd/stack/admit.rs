@@ -259,7 +259,9 @@ fn names_what_is_new(refusal: &Failure, plan: &Plan) -> bool {
 fn stays(refusal: &Failure, lacks_quota: bool) -> bool {
     match refusal.api {
         Some(ErrorCode::Denied) => lacks_quota || !is_of_quotas(refusal),
-        _ => refusal.problems.iter().any(|problem| ["image", "mode", "ports"].contains(&&*problem.path)),
+        _ => refusal.problems.iter().any(|problem| {
+            ["image", "mode", "ports"].contains(&&*problem.path) || problem.path.ends_with("].source")
+        }),
     }
 }
 

@@ -404,6 +404,7 @@ pub fn assignment(task: u64) -> Assignment {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        required_volumes: Vec::new(),
         previous_image: None,
         pin: None,
         ids: Vec::new(),

@@ -445,7 +445,7 @@ impl Run {
 /// Data on a removed node, a port of two services, a need without replicas, and a volume that a way
 /// back has brought to several replicas.
 fn wants_a_person(why: &str) -> bool {
-    let data = ["volume set-home", "has volume", "give that copy up"];
+    let data = ["volume set-home", "has volume"];
     let others = ["/tcp taken", "waits for service", "--replicas-max-per-node"];
     data.iter().chain(&others).any(|word| why.contains(word))
 }

@@ -151,6 +151,7 @@ kinds! {
     Reenrol JudgeJoiner ListJoiners
     RevokeInitCertificate ChangeSession CheckSession
     RotateAuthority FinishRotation GetAuthority NoteRefusal NoteExec Backup MoveVolume ConfirmRestore
+    SetVolumeHome
 }
 
 /// The table: a row for each kind, three for each kind of object, then what somebody may do to their own and not to others'.
@@ -298,6 +299,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         // No restore is pending.
         Kind::ConfirmRestore => ("A", Request::ConfirmRestore { keep_credentials: false }),
         Kind::MoveVolume => ("A", Request::MoveVolume { volume: nothing(), to: None, replace: false }),
+        Kind::SetVolumeHome => ("A", Request::SetVolumeHome { volume: nothing(), node: nothing() }),
         // Without a task, which is refused.
         Kind::NoteExec => ("M", Request::NoteExec(Box::new(ExecEnd::new(Identity::Anonymous, "exec", "")))),
         Kind::NoteRefusal => {

@@ -151,6 +151,7 @@ impl<'a> Need<'a> {
             Request::RotateKey
             | Request::ConfirmRestore { .. }
             | Request::MoveVolume { .. }
+            | Request::SetVolumeHome { .. }
             | Request::RotateAuthority { .. }
             | Request::FinishRotation { .. } => Self::Admin(Verb::Settings),
             Request::SetLoginMethod { .. } | Request::RemoveLoginMethod(_) => Self::Admin(Verb::Users),

@@ -190,6 +190,7 @@ get authority                   yyyyyyyy---!
 note refusal                    -------y---!
 note exec                       -------y---!
 move volume                     y-----y----!
+set volume home                 y-----y----!
 back up                         y-----yy---!
 confirm restore                 y-----y----!
 ";
@@ -632,6 +633,7 @@ fn rows() -> Vec<(&'static str, Request)> {
         ),
         ("note exec", Request::NoteExec(Box::new(end))),
         ("move volume", Request::MoveVolume { volume: "shop".into(), to: None, replace: false }),
+        ("set volume home", Request::SetVolumeHome { volume: "shop".into(), node: "n".into() }),
         ("back up", Request::Backup(SealTo::Recipients(Vec::new()))),
         ("confirm restore", Request::ConfirmRestore { keep_credentials: false }),
     ]

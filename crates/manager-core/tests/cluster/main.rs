@@ -41,6 +41,7 @@ mod users;
 mod versions;
 mod volume_failovers;
 mod volume_keys;
+mod volume_losses;
 mod volume_moves;
 mod volume_plans;
 mod world;

@@ -354,7 +354,7 @@ fn schedule_is_suspended_when_the_home_has_lost_the_volume() {
             world.run_for(Duration::from_secs(2));
         }
         assert_eq!(volume(&world).spec.backup_suspended, is_suspended);
-        assert_eq!(waiting(&mut world).contains("db begins with an empty one"), is_suspended);
+        assert_eq!(waiting(&mut world).contains("the data of service db was removed"), is_suspended);
     }
     let end = ExecEnd::new(admin(), "restore", "data");
     let end = ExecEnd { volume: true, node: Some(home), done: true, outcome: "exit code 0".into(), ..end };

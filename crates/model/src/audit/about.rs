@@ -74,6 +74,7 @@ pub fn about(request: &Request) -> Option<About> {
         Request::Exchange(exchange) => {
             About::new("exchange", "id-token", exchange.binding.as_deref().unwrap_or(""))
         }
+        Request::SetVolumeHome { volume, .. } => About::new("set the home of", "volume", volume),
         Request::MoveVolume { volume, to, .. } => {
             About::new(if to.is_some() { "move" } else { "stop the move of" }, "volume", volume)
         }

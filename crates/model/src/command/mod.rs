@@ -183,6 +183,26 @@ pub enum Command {
         /// `false`: its data is right again.
         lost: bool,
     },
+    /// Sets the state of a node's copy of a volume.
+    NoteCopy {
+        /// The volume's name.
+        volume: String,
+        /// The node, which may have been removed.
+        node: NodeId,
+        /// `None`: the copy needs no confirmation.
+        state: Option<crate::volume_copy::CopyState>,
+    },
+    /// Confirms that containers start with whatever a node has of a volume, or with an empty one.
+    ConfirmVolume {
+        /// The volume's name.
+        volume: String,
+        /// The node.
+        node: NodeId,
+        /// The node becomes the volume's home. Not where each replica has its own copy.
+        is_home: bool,
+        /// The nodes whose lost copies the replicas stop waiting for.
+        abandoned: Vec<NodeId>,
+    },
     /// What has happened to a volume's data.
     NoteData {
         /// Its name.

@@ -144,6 +144,9 @@ pub struct ClusterStatus {
     /// Volumes that are written to and were never backed up. No problem by itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes_without_backup: Vec<String>,
+    /// Volumes whose fresh start is confirmed and has not happened yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub confirmed_volumes: Vec<String>,
 }
 
 /// A service with the tasks that matter to its reader.

@@ -257,6 +257,14 @@ pub enum Request {
         /// Also in place of data that the node has under its name.
         replace: bool,
     },
+    /// Confirm that the services of a volume start with whatever a node has of it, or with an empty
+    /// one. The node becomes the volume's home, except where each replica has its own copy.
+    SetVolumeHome {
+        /// The volume's name.
+        volume: String,
+        /// The node.
+        node: Reference,
+    },
     /// Forget an object.
     Delete {
         /// Which kind.

@@ -99,6 +99,10 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             problems.judge("volume", text::volume_name(volume));
             to.iter().for_each(|to| reference(&mut problems, "to", to));
         }
+        Request::SetVolumeHome { volume, node } => {
+            problems.judge("volume", text::volume_name(volume));
+            reference(&mut problems, "node", node);
+        }
         Request::JudgeJoiner { joiner, .. } => reference(&mut problems, "joiner", joiner),
         Request::Reenrol(reenrol) => {
             certificate_request(&mut problems, &reenrol.csr);

@@ -75,7 +75,7 @@ impl World {
     }
 
     /// What runs on a node that was removed, and starts again there, nobody can stop any more.
-    fn was_removed(&self, node: usize) -> bool {
+    pub(super) fn was_removed(&self, node: usize) -> bool {
         self.checks.frontier().is_some_and(|store| store.node(self.nodes[node].node).is_none())
     }
 

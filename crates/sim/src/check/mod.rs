@@ -32,6 +32,7 @@ mod i25_devices;
 mod i26_leases;
 mod i27_rows;
 mod i28_outdated;
+mod i29_empty_volumes;
 mod i30_local_data;
 mod i31_one_writer;
 mod jobs;
@@ -84,6 +85,7 @@ pub(crate) struct Checks {
     courses: i13_rollouts::Courses,
     events: i18_watch::Events,
     rows: i27_rows::Rows,
+    written: i29_empty_volumes::Written,
     local_data: Option<i30_local_data::Data>,
     jobs: jobs::Jobs,
     rotation: rotation::Rotation,
@@ -114,6 +116,7 @@ impl Checks {
             courses: i13_rollouts::Courses::default(),
             events: i18_watch::Events::default(),
             rows: i27_rows::Rows::default(),
+            written: BTreeMap::new(),
             local_data: None,
             jobs: jobs::Jobs::default(),
             rotation: rotation::Rotation::default(),
@@ -244,6 +247,7 @@ impl World {
             self.check_placements(before, store);
             self.check_outdated(before, store);
             self.follow_moves(before, store);
+            self.follow_confirmations(before, store);
         }
         self.check_floors(store);
         self.follow_rollouts(store);
@@ -339,6 +343,7 @@ impl World {
                 self.check_slot_doubles(node, happening);
                 self.check_devices(node, happening);
                 self.check_leases(node, happening);
+                self.check_empty_volumes(node, happening);
                 self.check_local_data(node, happening);
                 self.check_one_writer(node, happening);
                 self.check_once(happening);

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use agent_core::engine::{Change, ContainerRequest, EngineCall, EngineError, EngineErrorKind, OpOutcome};
-use model::{service::ImagePin, task::Health};
+use model::{service::ImagePin, task::Health, volume_copy::missing_message};
 
 use super::{
     Container, Engine, Plan, Power, Status,
@@ -182,6 +182,9 @@ impl Engine {
         }
         if Behaviour::of(&request.spec).0 == Behaviour::Broken {
             return refusal(EngineErrorKind::Invalid, "the engine cannot make this");
+        }
+        if let Some(name) = request.required_volumes.iter().find(|name| !self.volumes.contains_key(*name)) {
+            return refusal(EngineErrorKind::MountMissing, missing_message(name));
         }
         self.next_id += 1;
         let id = format!("c{:06x}{:04x}", self.next_id, self.rng.range(0, 0xffff));

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use agent_core::engine::Change;
+
 use super::{Container, Engine};
 
 /// The contents of a volume that is not empty.
@@ -28,6 +30,18 @@ impl Engine {
     /// The containers that run with a volume.
     pub(crate) fn users<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a Container> {
         self.live().filter(move |container| container.spec.volumes().any(|name| name == volume))
+    }
+
+    /// Removes the containers that do not run, and then the volumes that no container has.
+    pub(crate) fn prune(&mut self) {
+        let is_stopped = |container: &&Container| !container.is_live() && container.labels.is_some();
+        let stopped: Vec<String> = self.containers.values().filter(is_stopped).map(|it| it.id.clone()).collect();
+        for id in stopped {
+            self.tell(&id, Change::Destroyed, "pruned");
+            self.containers.remove(&id);
+        }
+        let containers = &self.containers;
+        self.volumes.retain(|name, _| containers.values().any(|container| container.spec.has_volume(name)));
     }
 
     /// # Errors

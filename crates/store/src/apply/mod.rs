@@ -25,6 +25,7 @@ mod release;
 mod restore;
 mod service;
 mod user;
+mod volume_copy;
 
 use model::{
     command::{Answer, Command, Entry, Rejection},
@@ -36,6 +37,7 @@ use planted::Bug;
 
 pub(crate) use cluster::sealed_now;
 pub(crate) use pipeline::ended;
+pub(crate) use volume_copy::retain_copies;
 
 use crate::{
     Store,
@@ -136,6 +138,10 @@ impl Writer<'_> {
             Command::NoteBackup { volume, problem } => self.note_backup(volume, problem),
             Command::NoteData { volume, note } => self.note_data(volume, *note),
             Command::NoteLoss { volume, lost } => self.note_loss(volume, *lost),
+            Command::NoteCopy { volume, node, state } => self.note_copy(volume, *node, *state),
+            Command::ConfirmVolume { volume, node, is_home, abandoned } => {
+                self.confirm_volume(volume, *node, *is_home, abandoned)
+            }
             Command::SuspendBackups { volume, suspended } => self.suspend_backups(volume, *suspended),
             Command::MoveVolume { volume, moving } => self.move_volume(volume, moving),
             Command::NoteCertificate { certificate, value } => {

@@ -120,6 +120,10 @@ impl Subject {
                 let object = Object::Declared(ObjectKind::Volume, volume.clone());
                 subject("move", "volume", object, volume)
             }
+            Command::ConfirmVolume { volume, .. } => {
+                let object = Object::Declared(ObjectKind::Volume, volume.clone());
+                subject("set the home of", "volume", object, volume)
+            }
             Command::RotateAuthority { .. } => subject("rotate", "authority", Object::None, &""),
             Command::FinishRotation { .. } => subject("finish", "rotation", Object::None, &""),
             Command::CertificateIssued { serial, node, proven, .. } => {
@@ -179,6 +183,7 @@ impl Subject {
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
             | Command::NoteLoss { .. }
+            | Command::NoteCopy { .. }
             | Command::NoteData { .. }
             | Command::NoteCertificate { value: None, .. }
             | Command::ForgetCertificate { .. }

@@ -21,7 +21,7 @@ use model::{
 };
 
 use super::{Access, Rules, share::end_share};
-use crate::{Store, requests::Outcome, resolve::missing, write::Writer};
+use crate::{Store, apply::retain_copies, requests::Outcome, resolve::missing, write::Writer};
 
 /// A service without replicas.
 const STOPPED: Mode = Mode::Replicated(0);
@@ -52,6 +52,7 @@ impl Rules for VolumeSpec {
         }
         end_share(cluster, &Resource::new(ResourceKind::Volume, &spec.name));
         cluster.settings.volume_homes.remove(&spec.name);
+        retain_copies(cluster, &spec.name, |_, _| false);
         Ok(())
     }
 
@@ -283,6 +284,9 @@ impl Writer<'_> {
             (spec.backup_suspended, spec.load) = (false, None);
         }
         spec.lost.take_if(|_| has_arrived && moving.failover.is_some());
+        // The data that arrives replaces every lost copy. A dump is read into an empty volume.
+        let is_filled = |node| moving.step == MoveStep::Fill && node == moving.to;
+        retain_copies(&mut cluster, volume, |node, _| !has_arrived && !is_filled(node));
         if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
             return self.fail_over(cluster, volume, (before, moving), failover);
         }

@@ -1,0 +1,75 @@
+//! Refuses declarations that would leave a service without the data that it is expected to have.
+
+use model::{
+    container::{Mount, MountSource},
+    id::NodeId,
+    request::ApiError,
+    service::ServiceSpec,
+    validate::Problem,
+    volume_copy::{CopyState, confirm_command},
+};
+
+use crate::Manager;
+
+fn describe(source: &MountSource) -> Option<String> {
+    match source {
+        MountSource::Volume(name) | MountSource::Remote { name, .. } => Some(format!("volume {name}")),
+        MountSource::Bind(path) => Some(format!("directory {path}")),
+        MountSource::Tmpfs(_) | MountSource::DockerApi => None,
+    }
+}
+
+impl Manager {
+    /// `owner`: the name of the service or cron.
+    ///
+    /// # Errors
+    /// A mount with data is replaced, at the same path, by a volume that does not exist; or a volume
+    /// is replaced by storage whose contents the managers cannot see. Nobody has confirmed that.
+    pub(crate) fn check_replaced_volumes(&self, owner: &str, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), ApiError> {
+        let mounts = &new.template.container.mounts;
+        // Whoever keeps the old source at another path is migrating the data.
+        let is_dropped = |before: &&Mount| !before.cache && mounts.iter().all(|it| it.source != before.source);
+        let problems = mounts.iter().enumerate().filter(|(_, mount)| !mount.cache).filter_map(|(index, mount)| {
+            let mut dropped = old.template.container.mounts.iter().filter(is_dropped);
+            let message = self.unconfirmed_replacement(owner, dropped.find(|it| it.target == mount.target)?, mount)?;
+            Some(Problem { path: format!("template.container.mounts[{index}].source"), message })
+        });
+        let problems: Vec<Problem> = problems.collect();
+        if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
+    }
+
+    fn unconfirmed_replacement(&self, owner: &str, before: &Mount, after: &Mount) -> Option<String> {
+        let store = &self.store;
+        let (volume, effect) = match (&before.source, &after.source) {
+            (_, MountSource::Volume(name)) => {
+                let is_known = store.nodes_with_volume(name).next().is_some() || store.has_home(name);
+                (Some(name).filter(|_| !is_known)?, "does not exist and would start empty")
+            }
+            (MountSource::Volume(name), _) => (name, "may be empty"),
+            _ => return None,
+        };
+        if store.confirmed_nodes(volume).next().is_some() {
+            return None;
+        }
+        let node = self.node_name(self.node_with_data(owner, before)?);
+        let (left, taken) = (describe(&before.source)?, describe(&after.source)?);
+        Some(format!(
+            "{taken} would replace {left} at {}, but {effect}; keep {left}, or confirm a fresh start and retry: {}",
+            after.target,
+            confirm_command(volume, if node.is_empty() { "NODE" } else { &node })
+        ))
+    }
+
+    /// A node on which a mount has or had data; `None`: the mount was never used.
+    fn node_with_data(&self, owner: &str, mount: &Mount) -> Option<NodeId> {
+        let store = &self.store;
+        let services = store.services().filter(|service| store.declared_name(service) == owner);
+        let tasks = services.flat_map(|service| store.tasks_of_service(service.id));
+        let last = tasks.filter(|task| !task.observed.container.is_empty()).max_by_key(|task| task.created);
+        last.and_then(|task| task.node).or_else(|| {
+            let MountSource::Volume(name) = &mount.source else { return None };
+            let lost = store.copy_states(name).filter(|(_, state)| *state == CopyState::Lost);
+            store.nodes_with_volume(name).chain(lost.map(|(node, _)| node)).next()
+        })
+    }
+}
