@@ -329,7 +329,7 @@ pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedB
         |it: &Snapshot| !it.foreign && taken(&it.time).is_none_or(|at| Some(at) > volume.spec.removed);
     let good = |verified: Option<bool>| {
         let mut same = all.iter().rev().filter(|snapshot| snapshot.dump == dump && is_own(snapshot));
-        same.find(|snapshot| snapshot.verified == verified)
+        same.find(|snapshot| snapshot.verified == verified && !snapshot.partial)
     };
     let found = good(Some(true)).or_else(|| good(None).filter(|_| to == FailoverTo::AnyBackup));
     let Some(Snapshot { id, time, verified, .. }) = found else {

@@ -91,7 +91,7 @@ pub struct DumpLoad {
 /// [`LATEST`].
 pub fn chosen<'a>(all: &'a [Snapshot], wanted: &str) -> Option<&'a Snapshot> {
     all.iter().rfind(|snapshot| match wanted {
-        LATEST => snapshot.verified != Some(false) && !snapshot.foreign,
+        LATEST => snapshot.verified != Some(false) && !snapshot.foreign && !snapshot.partial,
         _ => snapshot.id.starts_with(wanted),
     })
 }
@@ -405,7 +405,7 @@ pub type Volume = Declared<VolumeSpec>;
 const MAX_SCHEDULE: usize = 128;
 /// Bytes of a hook's command at most.
 pub const MAX_HOOK: usize = 4_096;
-/// The snapshot that was made last, of those whose verification has not failed.
+/// The newest complete snapshot whose verification has not failed.
 pub const LATEST: &str = "latest";
 /// Names a file in memory that an agent keeps open during a backup or restore. `orchctl` looks for
 /// it on hosts, whatever their version.
@@ -657,6 +657,14 @@ impl fmt::Display for DataWork {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn partial_snapshot_is_restored_only_by_its_id() {
+        let snapshot = |id: &str, partial| Snapshot { id: id.into(), partial, ..Snapshot::default() };
+        let all = [snapshot("aa", false), snapshot("bb", true)];
+        assert_eq!([LATEST, "bb"].map(|wanted| chosen(&all, wanted)), [Some(&all[0]), Some(&all[1])]);
+        assert_eq!(chosen(&all[1..], LATEST), None);
+    }
 
     #[test]
     fn a_copy_that_somebody_has_named_is_not_one_that_was_set_aside() {

@@ -12,7 +12,7 @@ use model::{
     service::{Failover, FailoverTo, Mode, RestartPolicy, ServiceSpec},
     session::AgentMessage,
     task::{Task, TaskState},
-    volume::{DataTask, DataWork},
+    volume::{DataTask, DataWork, Snapshot},
 };
 
 use crate::{
@@ -222,6 +222,19 @@ fn volume_is_replaced_by_one_that_exists_without_a_confirmation() {
     has(&mut world, node, &["data", "imported"]);
     let source = MountSource::Volume("imported".into());
     update(&mut world, "db", |spec| spec.template.container.mounts[0].source = source).expect("it exists");
+}
+
+#[test]
+fn failover_takes_no_partial_snapshot() {
+    let (world, _) = with_db(415);
+    let volume = &world.store(ONE).cluster().expect("founded").volumes[0];
+    let snapshot = |id: &str, partial| {
+        let (id, time) = (id.into(), "2030-01-01T00:00:00Z".into());
+        Snapshot { id, time, verified: Some(true), partial, ..Snapshot::default() }
+    };
+    let all = [snapshot("complete", false), snapshot("partial", true)];
+    let used = |all| control::failover::backup(volume, FailoverTo::Backup, all).ok().map(|it| it.snapshot);
+    assert_eq!([used(&all), used(&all[1..])], [Some("complete".to_owned()), None]);
 }
 
 fn with_nodes(seed: u64, count: usize) -> (World, Vec<NodeId>) {
