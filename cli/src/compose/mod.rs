@@ -89,6 +89,8 @@ pub struct Stack {
     pub declared_networks: BTreeSet<String>,
     /// The same of secrets and configs, also of those whose value cannot be read.
     pub declared_files: BTreeSet<(ItemKind, String)>,
+    /// The volumes that must exist before the stack is deployed.
+    pub external_volumes: BTreeSet<String>,
     /// Services, each behind those that it needs.
     pub services: Vec<ServiceSpec>,
     /// Services with a schedule: each time makes a job.
@@ -134,6 +136,7 @@ struct Known {
     /// By the name in the files, that in the cluster; `None`: the node's own network.
     networks: BTreeMap<String, Option<String>>,
     volumes: BTreeMap<String, volume::Source>,
+    external_volumes: BTreeSet<String>,
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
     services: BTreeSet<String>,
@@ -350,7 +353,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     known.volumes = tree
         .sections("volumes")
         .into_iter()
-        .map(|(name, section)| (name.clone(), volume::declared(&name, section, &known)))
+        .map(|(name, section)| (name.clone(), volume::declared(&name, section, &mut known)))
         .collect();
     let mut files = Vec::new();
     known.secrets = self::files(ItemKind::Secret, tree.sections("secrets"), &known, &mut files);
@@ -441,6 +444,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         labels,
         declared_networks: known.networks.into_values().flatten().chain(own).collect(),
         declared_files: secrets.chain(configs).collect(),
+        external_volumes: known.external_volumes,
         networks,
         files,
         services,

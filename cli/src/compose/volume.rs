@@ -19,13 +19,10 @@ const DESKTOP_ONLY: &str = "consistency is a setting of Docker Desktop";
 pub(super) type Source = (MountSource, bool);
 
 /// A volume of the top level.
-pub(super) fn declared(name: &str, mut section: Section<'_>, known: &Known) -> Source {
+pub(super) fn declared(name: &str, mut section: Section<'_>, known: &mut Known) -> Source {
     let (name, is_external) = super::named(name, &mut section, known);
     if is_external {
-        let text = format!(
-            "a node that has no volume {name} makes an empty one; orchctl volume ls says where it lies"
-        );
-        section.notes.remark(&section.at("external"), Verdict::Mapped(text));
+        known.external_volumes.insert(name.clone());
     }
     let driver = section.text("driver").unwrap_or_else(|| "local".into());
     let options: BTreeMap<String, String> = section.labels("driver_opts").into_iter().collect();

@@ -551,6 +551,17 @@ fn what_is_external_and_not_there_is_named_before_anything_changes() {
     ends(deploy(), 0, "");
 }
 
+#[test]
+fn external_volume_that_no_node_has_is_refused_until_it_is_confirmed() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let deploy = || deploy_below(&cluster, "s", "volumes: { dta: { external: true } }", "volumes: ['dta:/data']");
+    ends(deploy(), 2, "orchctl volume set-home dta NODE --confirm dta");
+    assert!(!cluster.ctl().ok(&["service", "ls"]).expect("a list").contains("s_web"));
+    let confirm = ["volume", "set-home", "dta", cluster.node(0).name(), "--confirm", "dta"];
+    cluster.ctl().ok(&confirm).expect("confirmed");
+    ends(deploy(), 0, "");
+}
+
 /// Deploys a stack with a service that has `fields`, below the keys of the `top` level.
 pub(crate) fn deploy_below(cluster: &Cluster, stack: &str, top: &str, fields: &str) -> Said {
     let file = cluster.dir().join("compose.yaml");

@@ -538,7 +538,8 @@ async fn prepare(
 ) -> Result<(u64, Vec<u64>), Failure> {
     let present = after_removal(client, stack).await?;
     present.keeps_networks(stack)?;
-    let lacking = Vec::from_iter(present.lacking(stack));
+    let mut lacking = Vec::from_iter(present.lacking(stack));
+    lacking.extend(super::external::missing_volumes(client, stack, &present).await?);
     if !lacking.is_empty() {
         return Err(Failure::invalid(format!("{}\nnothing was changed", lacking.join("\n"))));
     }

@@ -6,6 +6,7 @@
 
 mod admit;
 mod deploy;
+mod external;
 mod former;
 mod migrations;
 mod plan;
@@ -320,6 +321,7 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool, shown: ShowValu
     present.keeps_networks(stack)?;
     // No refusal: a pipeline may make them between this and the deployment.
     present.lacking(stack).into_iter().chain(present.late_labels(stack)).for_each(output::warn);
+    external::missing_volumes(&client, stack, &present).await?.into_iter().for_each(output::warn);
     present.left_volumes(stack).into_iter().for_each(output::warn);
     let jobs = present.crons.iter().map(|cron| (&cron.name, &cron.job));
     let mut specs = present.services.iter().map(|known| (&known.spec.name, &known.spec)).chain(jobs);
