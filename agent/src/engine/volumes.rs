@@ -19,6 +19,7 @@ use bollard::{
 use model::{
     container::MountSource,
     hidden::concealed_option,
+    node::MAX_VOLUMES_WITH_OPTIONS,
     volume::{VolumeFacts, VolumeOptions, set_aside_of, unfinished_of},
     volume_copy::missing_message,
 };
@@ -175,6 +176,18 @@ impl Engine {
         Ok(local.map(|volume| volume.mountpoint.into()).collect())
     }
 
+    /// The names of the volumes that have a directory, options or a driver.
+    ///
+    /// # Errors
+    /// The engine cannot be asked; in words.
+    pub(super) async fn volumes_with_options(&self) -> Result<BTreeSet<String>, String> {
+        let failed = |error| sorted(Doing::Use, &error).message;
+        let client = self.client().await.map_err(failed)?;
+        let all = client.list_volumes(None::<ListVolumesOptions>).await.map_err(failed)?.volumes;
+        let names = named(all.map(|all| all.into_iter().filter(has_options).collect()));
+        Ok(names.into_iter().take(MAX_VOLUMES_WITH_OPTIONS).collect())
+    }
+
     /// Looks whether the file systems are mounted that volumes lie on: else their containers would
     /// write below, on the node's own disk.
     ///
@@ -317,10 +330,14 @@ pub async fn is_mounted(place: &str) -> Result<(), String> {
     }
 }
 
+fn has_options(volume: &Volume) -> bool {
+    volume.driver != "local" || !volume.options.is_empty()
+}
+
 /// Volumes with options are mounted from elsewhere, and only while a container runs with them.
 fn directory(volume: Volume) -> Result<PathBuf, String> {
     let name = &volume.name;
-    if volume.driver != "local" || !volume.options.is_empty() {
+    if has_options(&volume) {
         return Err(format!(
             "volume {name} was made with a directory, options or a driver: Orch neither backs up nor moves its files"
         ));

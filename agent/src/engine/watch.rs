@@ -434,7 +434,14 @@ async fn relay(
 async fn relay_volumes(engine: &Engine, changes: Messages, events: &mpsc::Sender<Event>) {
     let changes = changes.take_while(|change| future::ready(change.is_ok())).chain(stream::pending());
     let mut bursts = changes.ready_chunks(SETTLING);
-    while bursts.next().await.is_some() {
+    loop {
+        match engine.volumes_with_options().await {
+            Ok(names) => drop(events.send(Event::EngineVolumesWithOptions(names)).await),
+            Err(reason) => tracing::warn!(reason, "the engine does not list its volumes"),
+        }
+        if bursts.next().await.is_none() {
+            return;
+        }
         match engine.volume_names().await {
             Ok(names) => {
                 if events.send(Event::EngineVolumes(names)).await.is_err() {

@@ -192,6 +192,11 @@ impl Agent {
                     self.refresh_facts();
                 }
             }
+            Event::EngineVolumesWithOptions(names) => {
+                if self.engine.lists_volumes_with_options(names) {
+                    self.refresh_facts();
+                }
+            }
             Event::EngineDown { reason } => self.engine_down(reason, now),
             Event::EngineListed { containers } => self.engine_listed(containers, now),
             Event::EngineChanged(change) => self.engine_changed(change, now),

@@ -42,6 +42,8 @@ pub enum Event {
     EngineUp(EngineFacts),
     /// All named volumes that the engine has, after one was made or removed.
     EngineVolumes(BTreeSet<String>),
+    /// Those of them that have a directory, options or a driver.
+    EngineVolumesWithOptions(BTreeSet<String>),
     /// The engine is not reachable, or its event stream broke. Nothing is known of the containers any more.
     EngineDown {
         /// Why.

@@ -28,6 +28,7 @@ enum Reach {
 pub(crate) struct EngineHealth {
     reach: Reach,
     facts: EngineFacts,
+    volumes_with_options: BTreeSet<String>,
     answered: Option<Instant>,
     /// It answers calls in time.
     prompt: bool,
@@ -43,6 +44,7 @@ impl EngineHealth {
         Self {
             reach: Reach::Down("not reached yet".to_owned()),
             facts: EngineFacts::default(),
+            volumes_with_options: BTreeSet::new(),
             answered: None,
             prompt: true,
             ping_at: None,
@@ -124,6 +126,7 @@ impl EngineHealth {
             cpu_millis: self.facts.cpu_millis,
             memory: self.facts.memory,
             volumes: self.facts.volumes.clone(),
+            volumes_with_options: &self.volumes_with_options & &self.facts.volumes,
             engine_ok: self.answers(),
             engine_lost: self.lost,
             ..facts
@@ -142,6 +145,11 @@ impl EngineHealth {
         let is_news = self.facts.volumes != names;
         self.facts.volumes = names;
         is_news
+    }
+
+    /// Returns whether the list has changed.
+    pub(crate) fn lists_volumes_with_options(&mut self, names: BTreeSet<String>) -> bool {
+        std::mem::replace(&mut self.volumes_with_options, names) != self.volumes_with_options
     }
 
     /// The machine's facts before anything is known of the engine.

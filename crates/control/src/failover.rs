@@ -10,7 +10,7 @@ use model::{
     job::JobStatus,
     node::{NodeClass, NodeState},
     request::Waiting,
-    service::{Failover, FailoverTo, Mode, Service, Slot},
+    service::{Failover, FailoverTo, Mode, Service, ServiceSpec, Slot},
     task::Task,
     time::ClusterTime,
     volume::{MoveStep, Snapshot, UsedBackup, Volume, VolumeMove, set_aside_of},
@@ -249,6 +249,9 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     let own = store.replicas_of_service(service.id).find(|task| out_of_rotation(store, task).is_none())?;
     let what = format!("service {}", service.spec.name);
     let data = service.spec.template.container.volumes().next()?;
+    if let Some(why) = unsupported_volume(store, &service.spec) {
+        return Some(Waiting::new(what, why, service.updated));
+    }
     // Jobs pass.
     if let Some(other) = other_writers(store, service, data).find(|other| other.job.is_none()) {
         let why = format!("it could not fail over: service {} writes to volume {data} too", other.spec.name);
@@ -266,6 +269,20 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     let since = peer(store, service).map_or(service.updated, |peer| peer.task.since);
     let why = format!("its secondary could not take over now: {why}");
     Some(Waiting::new(what, why, since))
+}
+
+/// Why a declaration's failover cannot work: a node has its volume with a directory, options or a
+/// driver, and Orch does not replace the files of such a volume.
+pub fn unsupported_volume(store: &Store, spec: &ServiceSpec) -> Option<String> {
+    spec.failover.as_ref()?;
+    let volume = spec.template.container.volumes().next()?;
+    let home = store.cluster()?.settings.volume_homes.get(volume);
+    let mut nodes = store.nodes().filter(|node| home.is_none_or(|home| *home == node.id));
+    let node = &nodes.find(|node| node.facts.volumes_with_options.contains(volume))?.facts.hostname;
+    Some(format!(
+        "volume {volume} has a directory, options or a driver on node {node}, and cannot fail over; use a \
+         plain volume, or --failover wait"
+    ))
 }
 
 fn other_writers<'s>(

@@ -222,6 +222,7 @@ impl Manager {
                     _ => error,
                 })?;
                 self.check_startable(&spec)?;
+                self.check_failover_volume(None, &spec)?;
                 let spec = self.pinned(self.in_a_network(spec, None))?;
                 let spec = self.signed(spec.clone(), &spec.name, None);
                 Command::CreateService { id: ServiceId(self.next_id()), spec }
@@ -233,6 +234,7 @@ impl Manager {
                 let spec = self.pinned(self.in_a_network(spec, Some(&old.spec)))?;
                 self.has_one_writer(Some(old), None, &spec)?;
                 keeps_options(&old.spec, &spec)?;
+                self.check_failover_volume(Some(&old.spec), &spec)?;
                 self.check_replaced_volumes(&old.spec.name, &old.spec, &spec)?;
                 if let Some(why) = control::excludes_home(&self.store, old, &spec) {
                     let has_same_mounts =

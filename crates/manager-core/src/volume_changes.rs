@@ -38,6 +38,19 @@ impl Manager {
         if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
     }
 
+    /// # Errors
+    /// The declaration adds a failover for a volume that cannot fail over. An existing one is
+    /// reported by `orchctl status`, and does not block the service's releases.
+    pub(crate) fn check_failover_volume(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), ApiError> {
+        let problem = |spec| control::failover::unsupported_volume(&self.store, spec);
+        match problem(new) {
+            Some(message) if old.and_then(problem).as_ref() != Some(&message) => {
+                Err(vec![Problem { path: "failover".into(), message }].into())
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn unconfirmed_replacement(&self, owner: &str, before: &Mount, after: &Mount) -> Option<String> {
         let store = &self.store;
         let (volume, effect) = match (&before.source, &after.source) {

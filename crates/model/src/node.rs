@@ -69,6 +69,8 @@ pub struct NodeSpec {
 /// Named volumes of a node that managers are told of; with the longest names they fill half an entry
 /// of the log. Further ones are taken for volumes that no node has.
 pub const MAX_VOLUMES: usize = 2_048;
+/// Volumes with options that a node reports; the names share the log entry with all others.
+pub const MAX_VOLUMES_WITH_OPTIONS: usize = 256;
 
 /// What the agent reports about its machine at registration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +114,9 @@ pub struct Facts {
     /// Named volumes that its engine has, at most [`MAX_VOLUMES`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub volumes: BTreeSet<String>,
+    /// Those of them that have a directory, options or a driver; at most [`MAX_VOLUMES_WITH_OPTIONS`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes_with_options: BTreeSet<String>,
     /// Devices that its CDI specifications describe, such as `nvidia.com/gpu=0`; at most
     /// [`MAX_DEVICES`](crate::counted::MAX_DEVICES).
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

@@ -83,6 +83,8 @@ impl Site {
         self.ok(&["volume", "set", "raw", "--no-backup"]);
         let refused = ctl.say(&["volume", "move", "raw", "--to", node]);
         assert!(refused.code == 2 && refused.err.contains("volume set-home raw"), "{refused:?}");
+        let refused = ctl.say(&["service", "update", "reader", "--failover", "backup", "--lease", "30s"]);
+        assert!(refused.code != 0 && refused.err.contains("cannot fail over"), "{refused:?}");
         let owner = run(host.command("stat").args(["-c", "%u %a", place])).expect("it is there");
         assert_eq!(owner.trim(), "1001 750", "its owner and rights stay as they are");
         let refused = ctl.say(&["volume", "rm", "raw", "--confirm", "raw"]);

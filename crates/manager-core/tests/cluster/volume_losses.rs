@@ -8,6 +8,7 @@ use model::{
     id::NodeId,
     identity::Identity,
     job::JobPolicy,
+    node::Facts,
     request::{ApiError, ExecEnd, Request, Response},
     service::{Failover, FailoverTo, Mode, RestartPolicy, ServiceSpec},
     session::AgentMessage,
@@ -235,6 +236,21 @@ fn failover_takes_no_partial_snapshot() {
     let all = [snapshot("complete", false), snapshot("partial", true)];
     let used = |all| control::failover::backup(volume, FailoverTo::Backup, all).ok().map(|it| it.snapshot);
     assert_eq!([used(&all), used(&all[1..])], [Some("complete".to_owned()), None]);
+}
+
+#[test]
+fn failover_is_refused_for_a_volume_with_options() {
+    let (mut world, nodes) = with_nodes(416, 1);
+    create(&mut world, failing_over("early", FailoverTo::Backup, ""));
+    let volumes: BTreeSet<String> = ["early".into(), "late".into()].into();
+    let facts = Facts { volumes: volumes.clone(), volumes_with_options: volumes, ..world.agents[&nodes[0]].facts() };
+    world.say(nodes[0], AgentMessage::Facts(facts));
+    settle(&mut world);
+    let late = Request::CreateService(failing_over("late", FailoverTo::Backup, "").into());
+    let refusal = told(&world.insist(admin(), late).expect_err("it would never fail over"));
+    assert!(refusal.contains("volume late has a directory, options or a driver"), "{refusal}");
+    assert!(why(&world, "early").contains("cannot fail over"));
+    update(&mut world, "early", |spec| spec.template.force += 1).expect("its releases go on");
 }
 
 fn with_nodes(seed: u64, count: usize) -> (World, Vec<NodeId>) {

@@ -420,7 +420,7 @@ pub fn validate_facts(facts: &Facts) -> Vec<Problem> {
     problems.at_most(facts.devices.len(), MAX_DEVICES, "facts.devices", "devices");
     // They go into one entry of the log.
     problems.at_most(
-        facts.volumes.iter().map(|name| name.len() + 8).sum(),
+        facts.volumes.iter().chain(&facts.volumes_with_options).map(|name| name.len() + 8).sum(),
         1 << 20,
         "facts.volumes",
         "bytes",
