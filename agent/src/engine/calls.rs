@@ -41,7 +41,7 @@ use crate::{docker_api::DockerApi, host_ports::are_free_for, sharing};
 const PING: Duration = Duration::from_secs(5);
 /// The engine mounts new volumes and fills them from the image. One that is given up goes on, and
 /// keeps the name from the next try.
-const CREATE: Duration = Duration::from_secs(600);
+pub(super) const CREATE: Duration = Duration::from_secs(600);
 /// Reading and removing take tens of milliseconds, seconds on a machine that is overloaded.
 const SHORT: Duration = Duration::from_secs(60);
 /// Starts queue in the engine.
@@ -219,7 +219,8 @@ impl Engine {
             files.extend(self.docker_api(&request, &held_for(labels_of(&request)))?);
             let mut body = create::body(&request, files, self.cpu_millis(), isolated);
             self.hand_over(&client, &request.devices, &mut body).await?;
-            client.create_container(Some(options), body).await.map_err(creating)
+            let create = async { client.create_container(Some(options), body).await.map_err(creating) };
+            self.with_complete_volumes(&request, create).await
         };
         let created = match made.await {
             Ok(created) => {
@@ -255,7 +256,7 @@ impl Engine {
     }
 
     /// Whether a container may be there, or still come, although its create has failed so.
-    async fn may_be_made(&self, name: &str, failure: EngineErrorKind) -> bool {
+    pub(super) async fn may_be_made(&self, name: &str, failure: EngineErrorKind) -> bool {
         if failure != EngineErrorKind::Other {
             return failure.is_uncertain();
         }

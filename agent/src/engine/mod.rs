@@ -22,6 +22,7 @@ mod devices;
 mod docker_api;
 mod error;
 mod exec;
+mod first_copy;
 mod follower;
 mod hidden;
 pub mod hold;
@@ -61,6 +62,7 @@ use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error as Dock
 pub use attach::{Attached, Output};
 pub use credentials::Logins;
 pub use error::{chain, lacks_containerd};
+pub use first_copy::MARKERS as FILLING;
 pub use images::{Images, MAX_USED};
 pub(crate) use logs::{before_now, split_stamp};
 pub use usage::Used;
@@ -118,6 +120,7 @@ struct Inner {
     /// Containers from or to which files are being copied, once for each copy.
     copies: Mutex<Vec<String>>,
     pauses: pause::Pauses,
+    volume_locks: first_copy::VolumeLocks,
 }
 
 /// What an engine's containers get of a node, and what they do not.
@@ -156,6 +159,7 @@ impl Engine {
             negotiated: Mutex::new(None),
             copies: Mutex::default(),
             pauses: pause::Pauses::default(),
+            volume_locks: first_copy::VolumeLocks::default(),
             cpu_millis: AtomicU64::new(0),
             logins,
             networks,

@@ -70,6 +70,7 @@ impl Engine {
     /// # Errors
     /// As above.
     pub async fn make_volume(&self, name: &str) -> Result<PathBuf, String> {
+        self.forget_filling(name).await?;
         let failed = |error| sorted(Doing::Use, &error).message;
         let client = self.client().await.map_err(failed)?;
         let wanted = VolumeCreateRequest { name: Some(name.to_owned()), ..VolumeCreateRequest::default() };
