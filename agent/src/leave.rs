@@ -107,7 +107,8 @@ fn forget(directory: &Directory) -> Result<()> {
         .context("what was kept of attempts")?;
     ignore_missing(fs::remove_dir_all(directory.join(resolver::DIRECTORY)))
         .context("what containers asked for names")?;
-    ignore_missing(fs::remove_dir_all(directory.join(crate::engine::FILLING))).context("markers of volumes")?;
+    ignore_missing(fs::remove_dir_all(directory.join(crate::engine::FILLING)))
+        .context("markers of volumes")?;
     ignore_missing(fs::remove_dir_all(directory.join(exec::UPLOADS))).context("images that somebody sent")?;
     ignore_missing(fs::remove_dir_all(directory.join("ledger"))).context("the ledger")?;
     ignore_missing(fs::remove_dir_all(directory.join("ledger.damaged"))).context("the damaged ledger")?;

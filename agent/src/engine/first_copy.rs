@@ -77,7 +77,11 @@ impl Engine {
             Err(_) => {
                 for filling in &fillings {
                     if let Err(why) = self.undo_filling(filling).await {
-                        tracing::warn!(volume = filling.volume, why, "a partial copy stays until the next try");
+                        tracing::warn!(
+                            volume = filling.volume,
+                            why,
+                            "a partial copy stays until the next try"
+                        );
                     }
                 }
             }
@@ -104,7 +108,8 @@ impl Engine {
             Some(facts) if facts.has_files == Some(false) && facts.containers.is_empty() => {}
             Some(facts)
                 if facts.has_files == Some(true)
-                    && marked.is_some_and(|at| !has_changed_since(Path::new(&facts.directory), at + CREATE))
+                    && marked
+                        .is_some_and(|at| !has_changed_since(Path::new(&facts.directory), at + CREATE))
                     && self.users_of_volume(volume).await?.is_empty() =>
             {
                 self.set_partial_copy_aside(volume, Path::new(&facts.directory)).await?;
@@ -203,7 +208,11 @@ fn remove_marker(marker: &Path) -> io::Result<()> {
 }
 
 async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), String> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::from).flatten().map_err(|error| error.to_string())
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::from)
+        .flatten()
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

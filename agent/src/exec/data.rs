@@ -265,7 +265,9 @@ fn choose(listed: Listed, wanted: &str, volume: &str, copy: Option<NodeId>) -> R
         }
     }
     let which = match wanted {
-        LATEST if all.iter().any(|snapshot| !snapshot.foreign) => "but partial ones and those whose verification failed",
+        LATEST if all.iter().any(|snapshot| !snapshot.foreign) => {
+            "but partial ones and those whose verification failed"
+        }
         LATEST if !all.is_empty() => "but those of another cluster; name one with --snapshot",
         _ => wanted,
     };

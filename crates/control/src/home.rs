@@ -414,7 +414,10 @@ fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
     let tasks = users(store, service, volume)
         .flat_map(|other| store.tasks_of_service(other.id).filter(move |task| makes(other, task)));
     let has = store.nodes().filter(|node| node.facts.volumes.contains(volume));
-    has.map(|node| node.id).chain(store.confirmed_nodes(volume)).chain(tasks.filter_map(|task| task.node)).collect()
+    has.map(|node| node.id)
+        .chain(store.confirmed_nodes(volume))
+        .chain(tasks.filter_map(|task| task.node))
+        .collect()
 }
 
 /// The nodes on which other services write to a volume that this one only reads.

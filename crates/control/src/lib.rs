@@ -78,6 +78,6 @@ pub use sole_writer::slot_data;
 pub use volume_backup::{
     backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
 };
-pub use words::with_cause;
 pub use volume_loss::required_volumes;
+pub use words::with_cause;
 pub use writers::{two_writers, two_writers_on_return, writers_meeting_on};

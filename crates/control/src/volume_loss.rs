@@ -42,7 +42,8 @@ pub(crate) fn waits(
 
 /// The volumes of a task that its node's engine must not create.
 pub fn required_volumes(store: &Store, task: &Task) -> Vec<String> {
-    let Some((service, node)) = store.service(task.service).zip(task.node.and_then(|id| store.node(id))) else {
+    let Some((service, node)) = store.service(task.service).zip(task.node.and_then(|id| store.node(id)))
+    else {
         return Vec::new();
     };
     let is_required = |volume: &&str| {
@@ -101,7 +102,9 @@ fn is_gone(store: &Store, service: &Service, slot: Slot, volume: &VolumeSpec) ->
             && (volume.removed.is_some() || home::has_data(store, service, slot))
     };
     (volume.lost > volume.removed || is_beside_secondary())
-        && store.nodes().all(|node| node.facts.lists_all_volumes() && !node.facts.volumes.contains(&volume.name))
+        && store
+            .nodes()
+            .all(|node| node.facts.lists_all_volumes() && !node.facts.volumes.contains(&volume.name))
 }
 
 /// Whether a node has a copy that is in use for its own sake, and not a leftover older than the lost one.
@@ -125,10 +128,13 @@ fn explain(store: &Store, service: &Service, volume: &str, loss: Loss, target: O
     let has_volume = |node: NodeId| store.nodes_with_volume(volume).any(|other| other == node);
     let (fault, lost_on) = match loss {
         Loss::Everywhere => ("had data, and no node has it".to_owned(), None),
-        Loss::Copy(node) if store.node(node).is_none() => (format!("was on node {node}, which was removed"), None),
-        Loss::Copy(node) if has_volume(node) => {
-            (format!("disappeared from node {} and may have been recreated", node_name(store, node)), Some(node))
+        Loss::Copy(node) if store.node(node).is_none() => {
+            (format!("was on node {node}, which was removed"), None)
         }
+        Loss::Copy(node) if has_volume(node) => (
+            format!("disappeared from node {} and may have been recreated", node_name(store, node)),
+            Some(node),
+        ),
         Loss::Copy(node) => (format!("is missing on node {}", node_name(store, node)), Some(node)),
     };
     let place = target.or(lost_on);

@@ -366,9 +366,11 @@ impl Manager {
             Purpose::About { member } => self.on_about_recorded(member),
             Purpose::Restore => self.on_restore_recorded(),
             Purpose::Keys => self.on_key_step_applied(),
-            Purpose::Certificate | Purpose::VolumeMove | Purpose::VolumeLoss | Purpose::Forget(_) | Purpose::Nobody => {
-                self.log_rejection(&entry.command, applied.outcome)
-            }
+            Purpose::Certificate
+            | Purpose::VolumeMove
+            | Purpose::VolumeLoss
+            | Purpose::Forget(_)
+            | Purpose::Nobody => self.log_rejection(&entry.command, applied.outcome),
             Purpose::BeginAudit => {}
             Purpose::Note(refused) => self.on_noted(refused),
             Purpose::Exec { handle, opening } => self.begin_exec(handle, *opening),

@@ -25,15 +25,26 @@ impl Manager {
     /// # Errors
     /// A mount with data is replaced, at the same path, by a volume that does not exist; or a volume
     /// is replaced by storage whose contents the managers cannot see. Nobody has confirmed that.
-    pub(crate) fn check_replaced_volumes(&self, owner: &str, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), ApiError> {
+    pub(crate) fn check_replaced_volumes(
+        &self,
+        owner: &str,
+        old: &ServiceSpec,
+        new: &ServiceSpec,
+    ) -> Result<(), ApiError> {
         let mounts = &new.template.container.mounts;
         // Whoever keeps the old source at another path is migrating the data.
-        let is_dropped = |before: &&Mount| !before.cache && mounts.iter().all(|it| it.source != before.source);
-        let problems = mounts.iter().enumerate().filter(|(_, mount)| !mount.cache).filter_map(|(index, mount)| {
-            let mut dropped = old.template.container.mounts.iter().filter(is_dropped);
-            let message = self.unconfirmed_replacement(owner, dropped.find(|it| it.target == mount.target)?, mount)?;
-            Some(Problem { path: format!("template.container.mounts[{index}].source"), message })
-        });
+        let is_dropped =
+            |before: &&Mount| !before.cache && mounts.iter().all(|it| it.source != before.source);
+        let problems =
+            mounts.iter().enumerate().filter(|(_, mount)| !mount.cache).filter_map(|(index, mount)| {
+                let mut dropped = old.template.container.mounts.iter().filter(is_dropped);
+                let message = self.unconfirmed_replacement(
+                    owner,
+                    dropped.find(|it| it.target == mount.target)?,
+                    mount,
+                )?;
+                Some(Problem { path: format!("template.container.mounts[{index}].source"), message })
+            });
         let problems: Vec<Problem> = problems.collect();
         if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
     }
@@ -41,7 +52,11 @@ impl Manager {
     /// # Errors
     /// The declaration adds a failover for a volume that cannot fail over. An existing one is
     /// reported by `orchctl status`, and does not block the service's releases.
-    pub(crate) fn check_failover_volume(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), ApiError> {
+    pub(crate) fn check_failover_volume(
+        &self,
+        old: Option<&ServiceSpec>,
+        new: &ServiceSpec,
+    ) -> Result<(), ApiError> {
         let problem = |spec| control::failover::unsupported_volume(&self.store, spec);
         match problem(new) {
             Some(message) if old.and_then(problem).as_ref() != Some(&message) => {
@@ -56,7 +71,7 @@ impl Manager {
         let (volume, effect) = match (&before.source, &after.source) {
             (_, MountSource::Volume(name)) => {
                 let is_known = store.nodes_with_volume(name).next().is_some() || store.has_home(name);
-                (Some(name).filter(|_| !is_known)?, "does not exist and would start empty")
+                ((!is_known).then_some(name)?, "does not exist and would start empty")
             }
             (MountSource::Volume(name), _) => (name, "may be empty"),
             _ => return None,

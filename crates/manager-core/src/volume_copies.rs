@@ -108,7 +108,9 @@ impl Manager {
     pub(crate) fn note_copies_lost_by(&mut self, command: &Command) {
         let is_down = |id| self.store.node(id).is_some_and(|node| node.state == NodeState::Down);
         let notes = match command {
-            Command::RemoveNode { id, force } if *force || is_down(*id) => self.store.losses_of_node_removal(*id),
+            Command::RemoveNode { id, force } if *force || is_down(*id) => {
+                self.store.losses_of_node_removal(*id)
+            }
             Command::RemoveService { id } => {
                 self.store.service(*id).map(|it| self.store.losses_of_service_removal(it)).unwrap_or_default()
             }
@@ -120,9 +122,12 @@ impl Manager {
     /// A copy that somebody has restored or created on request is the one to start with.
     pub(crate) fn note_copy_provided(&mut self, end: &ExecEnd) {
         let restore = DataTask::Restore { snapshot: String::new(), replace: false };
-        let provides = [restore.verb(), DataTask::Create(VolumeOptions::default()).verb()].contains(&&*end.verb);
+        let provides =
+            [restore.verb(), DataTask::Create(VolumeOptions::default()).verb()].contains(&&*end.verb);
         let node = end.node.filter(|_| end.done && provides);
-        if let Some(node) = node.filter(|node| self.store.copy_state(&end.task, *node) == Some(CopyState::Lost)) {
+        if let Some(node) =
+            node.filter(|node| self.store.copy_state(&end.task, *node) == Some(CopyState::Lost))
+        {
             self.propose_notes(vec![note(&end.task, node, Some(CopyState::Confirmed))]);
         }
     }

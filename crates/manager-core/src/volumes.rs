@@ -62,7 +62,8 @@ impl Manager {
         if surplus == 0 {
             return Vec::new();
         }
-        let mut unused: Vec<_> = cluster.volumes.iter().map(|volume| &volume.spec).filter(is_unused).collect();
+        let mut unused: Vec<_> =
+            cluster.volumes.iter().map(|volume| &volume.spec).filter(is_unused).collect();
         // The record of a loss goes with the volume's name, so those names go last.
         unused.sort_by_key(|volume| cluster.volume_copies.contains_key(&volume.name));
         unused.into_iter().take(surplus).map(|volume| volume.name.clone()).collect()

@@ -121,7 +121,8 @@ impl World {
     /// `stops_first`: the containers end before it, so that all volumes go, as with a new disk.
     fn prune(&mut self, node: usize, stops_first: bool) {
         let now = self.now();
-        self.trace.fault(now, || format!("n{node} is pruned, its containers are stopped first: {stops_first}"));
+        self.trace
+            .fault(now, || format!("n{node} is pruned, its containers are stopped first: {stops_first}"));
         *self.faults.counts.entry("volumes pruned").or_default() += 1;
         self.nodes[node].disturbed = now;
         let engine = &mut self.nodes[node].engine;

@@ -285,7 +285,8 @@ impl World {
             clients: Clients::new(SimRng::new(seed, "clients"), knobs.operators),
             guests: knobs.guests.then(|| Guests::new(seed)),
             rotations: knobs.rotations.then(|| Rotations::new(seed)),
-            databases: (knobs.databases && !knobs.application && !knobs.prunes).then(|| Databases::new(seed, names.clone())),
+            databases: (knobs.databases && !knobs.application && !knobs.prunes)
+                .then(|| Databases::new(seed, names.clone())),
             application: knobs.application.then(|| Application::new(seed, names.clone())),
             prunes: knobs.prunes.then(|| Prunes::new(seed)),
             restores: knobs.restores.then(|| Restores::new(seed)),

@@ -103,7 +103,8 @@ impl Store {
                 None => self.last_written_on(volume),
             };
             let is_unrecorded = move |node: &NodeId| {
-                (*node != UNKNOWN_HOME && self.node(*node).is_none()) && self.copy_state(volume, *node).is_none()
+                (*node != UNKNOWN_HOME && self.node(*node).is_none())
+                    && self.copy_state(volume, *node).is_none()
             };
             let state = Some(CopyState::Lost);
             let note = move |node| Command::NoteCopy { volume: volume.to_owned(), node, state };
@@ -147,7 +148,8 @@ impl Store {
         let is_spread = self.last_written_on(volume).len() > 1;
         let is_fresh = self.copy_state(volume, node).is_some()
             || self.nodes_with_volume(volume).all(|other| other != node);
-        let has_copy_per_node = |spec: &&ServiceSpec| match (spec.mode, spec.template.placement.max_per_node) {
+        let has_copy_per_node = |spec: &&ServiceSpec| match (spec.mode, spec.template.placement.max_per_node)
+        {
             _ if spec.job.is_some() || !spec.template.container.writes_volume(volume) => false,
             (Mode::Global | Mode::Replicated(1), _) => false,
             (Mode::Replicated(0), 1) => is_spread,
@@ -171,7 +173,8 @@ impl Store {
         };
         let is_recorded = spec.written_on == Some(node) || spec.slots.iter().any(|(_, own)| *own == node);
         let is_last = has_copy && self.nodes_with_volume(volume).all(|other| other == node);
-        is_last || ((is_recorded || self.users_on(volume, node).any(wrote)) && self.is_current_copy(volume, node))
+        is_last
+            || ((is_recorded || self.users_on(volume, node).any(wrote)) && self.is_current_copy(volume, node))
     }
 
     fn declared_home(&self, volume: &str) -> Option<NodeId> {

@@ -554,7 +554,8 @@ fn what_is_external_and_not_there_is_named_before_anything_changes() {
 #[test]
 fn external_volume_that_no_node_has_is_refused_until_it_is_confirmed() {
     let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
-    let deploy = || deploy_below(&cluster, "s", "volumes: { dta: { external: true } }", "volumes: ['dta:/data']");
+    let deploy =
+        || deploy_below(&cluster, "s", "volumes: { dta: { external: true } }", "volumes: ['dta:/data']");
     ends(deploy(), 2, "orchctl volume set-home dta NODE --confirm dta");
     assert!(!cluster.ctl().ok(&["service", "ls"]).expect("a list").contains("s_web"));
     let confirm = ["volume", "set-home", "dta", cluster.node(0).name(), "--confirm", "dta"];

@@ -260,7 +260,8 @@ fn stays(refusal: &Failure, lacks_quota: bool) -> bool {
     match refusal.api {
         Some(ErrorCode::Denied) => lacks_quota || !is_of_quotas(refusal),
         _ => refusal.problems.iter().any(|problem| {
-            ["image", "mode", "ports", "failover"].contains(&&*problem.path) || problem.path.ends_with("].source")
+            ["image", "mode", "ports", "failover"].contains(&&*problem.path)
+                || problem.path.ends_with("].source")
         }),
     }
 }

@@ -182,7 +182,8 @@ fn primary_does_not_start_empty_beside_its_secondary() {
         let (mut world, _) = with_nodes(412, 2);
         create(&mut world, failing_over("db", FailoverTo::Secondary, "replica"));
         create(&mut world, failing_over("replica", FailoverTo::Primary, "db"));
-        let [primary, secondary] = ["db", "replica"].map(|it| nodes_of(&world, it).pop_first().expect("placed"));
+        let [primary, secondary] =
+            ["db", "replica"].map(|it| nodes_of(&world, it).pop_first().expect("placed"));
         has(&mut world, primary, &["db"]);
         has(&mut world, secondary, &["replica"]);
         scale(&mut world, "db", 0);
@@ -209,7 +210,10 @@ fn renamed_volume_is_refused_until_it_is_confirmed() {
     for (source, volume) in steps {
         let change = |spec: &mut ServiceSpec| spec.template.container.mounts[0].source = source.clone();
         let refusal = told(&update(&mut world, "db", change).expect_err("the data would be left behind"));
-        assert!(refusal.contains(&format!("set-home {volume} {} --confirm {volume}", host(node))), "{refusal}");
+        assert!(
+            refusal.contains(&format!("set-home {volume} {} --confirm {volume}", host(node))),
+            "{refusal}"
+        );
         confirm(&mut world, volume, node);
         update(&mut world, "db", change).expect("confirmed");
         has(&mut world, node, &["data", "rows"]);
@@ -243,7 +247,8 @@ fn failover_is_refused_for_a_volume_with_options() {
     let (mut world, nodes) = with_nodes(416, 1);
     create(&mut world, failing_over("early", FailoverTo::Backup, ""));
     let volumes: BTreeSet<String> = ["early".into(), "late".into()].into();
-    let facts = Facts { volumes: volumes.clone(), volumes_with_options: volumes, ..world.agents[&nodes[0]].facts() };
+    let facts =
+        Facts { volumes: volumes.clone(), volumes_with_options: volumes, ..world.agents[&nodes[0]].facts() };
     world.say(nodes[0], AgentMessage::Facts(facts));
     settle(&mut world);
     let late = Request::CreateService(failing_over("late", FailoverTo::Backup, "").into());
@@ -270,7 +275,13 @@ fn with_db(seed: u64) -> (World, NodeId) {
 fn mounting(name: &str, replicas: u32, volume: &str) -> ServiceSpec {
     let mut service = spec(name, replicas);
     let (source, target) = (MountSource::Volume(volume.into()), "/data".into());
-    service.template.container.mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
+    service.template.container.mounts.push(Mount {
+        source,
+        target,
+        read_only: false,
+        cache: false,
+        shared: false,
+    });
     service
 }
 

@@ -21,9 +21,10 @@ impl World {
     pub(crate) fn write_to_pruned_volumes(&mut self) {
         for (node, volume) in (0..self.nodes.len()).flat_map(|node| PRUNED.map(|volume| (node, volume))) {
             let Some(store) = self.checks.frontier().filter(|_| !self.was_removed(node)) else { continue };
-            let tasks = self.nodes[node].engine.users(volume).filter_map(|it| store.task(it.labels?.task));
-            let writer = tasks.filter(|task| task.is_active() && !task.observed.container.is_empty());
-            if let Some(slot) = writer.map(|task| (task.service, task.slot)).next() {
+            let mut tasks = self.nodes[node].engine.users(volume).filter_map(|it| store.task(it.labels?.task));
+            let writer = tasks.find(|task| task.is_active() && !task.observed.container.is_empty());
+            drop(tasks);
+            if let Some(slot) = writer.map(|task| (task.service, task.slot)) {
                 self.nodes[node].engine.volume(volume).get_or_insert_default();
                 self.checks.written.insert((volume, node), slot);
             }
@@ -53,7 +54,8 @@ impl World {
 
     pub(super) fn check_empty_volumes(&mut self, node: usize, happening: &Happening) {
         let engine = &self.nodes[node].engine;
-        let Some((container, labels)) = engine.containers.get(&happening.container).zip(happening.labels) else {
+        let Some((container, labels)) = engine.containers.get(&happening.container).zip(happening.labels)
+        else {
             return;
         };
         let slot = self.checks.slots.get(&labels.task);
@@ -63,7 +65,9 @@ impl World {
         });
         if let Some((&(volume, on), _)) = replaced.filter(|_| !self.was_removed(node)) {
             let task = labels.task;
-            let what = format!("task {task} started on n{node} with an empty volume {volume}, which had data on n{on}");
+            let what = format!(
+                "task {task} started on n{node} with an empty volume {volume}, which had data on n{on}"
+            );
             self.violate("I29", what, vec![task.to_string(), volume.into(), format!("n{on} is pruned")]);
         }
     }

@@ -35,7 +35,8 @@ impl Engine {
     /// Removes the containers that do not run, and then the volumes that no container has.
     pub(crate) fn prune(&mut self) {
         let is_stopped = |container: &&Container| !container.is_live() && container.labels.is_some();
-        let stopped: Vec<String> = self.containers.values().filter(is_stopped).map(|it| it.id.clone()).collect();
+        let stopped: Vec<String> =
+            self.containers.values().filter(is_stopped).map(|it| it.id.clone()).collect();
         for id in stopped {
             self.tell(&id, Change::Destroyed, "pruned");
             self.containers.remove(&id);
