@@ -284,6 +284,7 @@ mod tests {
         let (source, target) = (MountSource::Volume("data".into()), "/data".into());
         let mounts = vec![Mount { source, target, read_only: false, cache: false, shared: false }];
         ContainerRequest {
+            data: Default::default(),
             name: "web".into(),
             image: "web:1".into(),
             hostname: None,

@@ -90,6 +90,9 @@ fn inheritable(source: &ServiceSpec, known: &Known) -> Result<Vec<Mount>, String
         let target = &mount.target;
         match &mount.source {
             MountSource::Tmpfs(_) => continue,
+            MountSource::Anonymous => {
+                return refuse(format!("has a volume at {target} that is not declared under volumes"));
+            }
             MountSource::Volume(_) if !is_declared(mount) => {
                 return refuse(format!("has a volume at {target} that is not declared under volumes"));
             }

@@ -31,6 +31,7 @@ pub(crate) fn waits(
         // These wait already, and their home says why.
         (Home::Unclear { .. } | Home::Apart { .. }, _) => return None,
         (Home::At { node, .. }, _) => Some(store.node(*node)?.id),
+        (Home::Pinned(pin), _) => Some(store.node(pin.node)?.id),
         (Home::Open { .. }, Slot::Node(node)) => Some(node),
         (Home::Open { .. }, Slot::Replica(_)) => None,
     };

@@ -15,6 +15,7 @@ fn describe(source: &MountSource) -> Option<String> {
     match source {
         MountSource::Volume(name) | MountSource::Remote { name, .. } => Some(format!("volume {name}")),
         MountSource::Bind(path) => Some(format!("directory {path}")),
+        MountSource::Anonymous => Some("an anonymous volume".to_owned()),
         MountSource::Tmpfs(_) | MountSource::DockerApi => None,
     }
 }

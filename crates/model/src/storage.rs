@@ -236,7 +236,13 @@ impl Task {
     /// The data that this task keeps on its node and a container of `next` would use.
     pub fn local_data(&self, service: &Service, next: &ContainerSpec) -> Option<LocalData> {
         let own = &service.template_of(self.template)?.container;
-        let directory = own.local_directories(self.storage()).find(|path| next.uses_directory(path));
+        // A directory that was renamed on its node is still there.
+        let is_renamed = |path: &str| {
+            let mut mounts = own.mounts.iter().filter(|mount| mount.writable_path() == Some(path));
+            mounts.any(|mount| next.mount_at(&mount.target).and_then(Mount::writable_path).is_some())
+        };
+        let directory =
+            own.local_directories(self.storage()).find(|path| next.uses_directory(path) || is_renamed(path));
         directory.map(|path| LocalData::Directory(path.to_owned())).or_else(|| {
             let (target, _) = self.storage().volumes_of(next).next()?;
             Some(LocalData::AnonymousVolume(target.clone()))

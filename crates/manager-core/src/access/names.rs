@@ -65,6 +65,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         mode: _,
         job: _,
         connections: _,
+        movable: _,
         // Whether another service is well is no secret, and nothing else is asked of it.
         needs: _,
         failover,

@@ -21,7 +21,8 @@ impl World {
     pub(crate) fn write_to_pruned_volumes(&mut self) {
         for (node, volume) in (0..self.nodes.len()).flat_map(|node| PRUNED.map(|volume| (node, volume))) {
             let Some(store) = self.checks.frontier().filter(|_| !self.was_removed(node)) else { continue };
-            let mut tasks = self.nodes[node].engine.users(volume).filter_map(|it| store.task(it.labels?.task));
+            let mut tasks =
+                self.nodes[node].engine.users(volume).filter_map(|it| store.task(it.labels?.task));
             let writer = tasks.find(|task| task.is_active() && !task.observed.container.is_empty());
             drop(tasks);
             if let Some(slot) = writer.map(|task| (task.service, task.slot)) {
