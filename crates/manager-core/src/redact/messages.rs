@@ -49,6 +49,8 @@ impl Redactor<'_> {
         let attempts = observed.attempts.iter_mut().map(|attempt| &mut attempt.exit);
         attempts.chain(observed.exit.as_deref_mut()).for_each(|exit| hide(&mut exit.message));
         hide(&mut observed.message);
+        // Whoever knows the name of an anonymous volume could mount it.
+        observed.storage = None;
         faulted.iter_mut().for_each(|fault| hide(&mut fault.message));
         if let Some(pending) = pending {
             hide(&mut pending.message);
