@@ -187,6 +187,9 @@ list joiners                    yyyyyyyy---!
 rotate authority                y-----y----!
 finish rotation                 y-----y----!
 get authority                   yyyyyyyy---!
+revoke init certificate         y-----y----!
+change session                  yyyyyyy----!
+check session                   yyyyyyy----!
 note refusal                    -------y---!
 note exec                       -------y---!
 move volume                     y-----y----!
@@ -627,6 +630,9 @@ fn rows() -> Vec<(&'static str, Request)> {
         ("rotate authority", Request::RotateAuthority { current: String::new(), successor: None }),
         ("finish rotation", Request::FinishRotation { current: String::new(), leave_behind: false }),
         ("get authority", Request::GetAuthority),
+        ("revoke init certificate", Request::RevokeInitCertificate),
+        ("change session", matrix::row(Kind::ChangeSession).request),
+        ("check session", matrix::row(Kind::CheckSession).request),
         (
             "note refusal",
             Request::NoteRefusal { who: Identity::Anonymous, source: String::new(), reason: String::new() },

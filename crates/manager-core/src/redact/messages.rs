@@ -3,7 +3,7 @@
 //! Engines, probes and hooks write them, and they can quote anything that was declared or printed.
 //! So a message is hidden as a whole from callers who may not read the logs of its subject.
 
-use std::sync::Arc;
+use std::{mem::take, sync::Arc};
 
 use model::{
     event::{Event, EventKind, ObjectChange, ServiceChange},
@@ -11,7 +11,7 @@ use model::{
     request::{PolicyVerdict, Waiting},
     service::Service,
     share::ResourceKind,
-    task::Task,
+    task::{Observed, Task},
 };
 
 use super::Redactor;
@@ -46,6 +46,21 @@ impl Redactor<'_> {
             return;
         }
         let Task { observed, pending, faulted, .. } = task;
+        // An allow-list, as for declarations: agents also report paths of the container.
+        *observed = Observed {
+            state: observed.state,
+            health: observed.health,
+            attempt: observed.attempt,
+            restarts: observed.restarts,
+            container: take(&mut observed.container),
+            image: observed.image.clone(),
+            message: take(&mut observed.message),
+            exit: observed.exit.take(),
+            attempts: take(&mut observed.attempts),
+            ports: take(&mut observed.ports),
+            addresses: take(&mut observed.addresses),
+            ..Observed::default()
+        };
         let attempts = observed.attempts.iter_mut().map(|attempt| &mut attempt.exit);
         attempts.chain(observed.exit.as_deref_mut()).for_each(|exit| hide(&mut exit.message));
         hide(&mut observed.message);

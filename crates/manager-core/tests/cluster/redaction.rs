@@ -20,6 +20,7 @@ use model::{
     service::{ReleaseNote, RestartPolicy, ServiceSpec},
     session::{AgentMessage, TaskReport},
     share::ShareSpec,
+    storage::Storage,
     task::{Observed, TaskState},
     volume::{BackupPlan, VolumeSpec},
 };
@@ -81,12 +82,12 @@ fn service() -> ServiceSpec {
         .mounts
         .push(mount(MountSource::Remote { name: "nas".into(), driver: "smb".into(), options }, "nas"));
     spec.update.pre_deploy = Some(Hook { command: words(), ..Hook::default() });
-    let http = Some(HttpPort { log_mask: words(), ..HttpPort::default() });
+    let http = Some(HttpPort { log_mask: vec![format!("{PASSWORD}/*")], ..HttpPort::default() });
     spec.ports = vec![IngressPort { published: 8080, target: 80, http, proxy_protocol: false }];
     spec
 }
 
-/// A cluster in which team `app=shop` has one object of each kind, a failing task and a release under way.
+/// A cluster in which team `app=shop` has one object of each kind, and a failing task.
 fn world() -> (World, Identity) {
     let mut world = World::new(1);
     let node = world.join_node();
@@ -120,13 +121,13 @@ fn world() -> (World, Identity) {
     world.admin(Request::put(Object::Volume(volume.into())));
     let task = *world.agents[&node].held.keys().next().expect("a task");
     let (state, message) = (TaskState::CrashLoop, format!("exec: {PASSWORD}: executable file not found"));
-    let observed = Observed { state, attempt: 1, message, ..Observed::default() };
+    let storage =
+        Some(Box::new(Storage { network: [format!("/bind/{PASSWORD}")].into(), ..Storage::default() }));
+    let observed = Observed { state, attempt: 1, message, storage, ..Observed::default() };
     world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
     world.until("the task fails", |world| {
         world.store(ONE).task(task).is_some_and(|it| it.observed.state == state)
     });
-    let note = Box::new(ReleaseNote { job: PASSWORD.into(), ..ReleaseNote::default() });
-    world.admin(Request::Deploy { service: "shop".into(), image: "app:2".into(), note });
     (world, owner)
 }
 
@@ -162,7 +163,7 @@ fn other_teams_read_no_planted_password() {
     let (mut world, owner) = world();
     let team = users::create(&mut world, "eve", &["team:app=mx"]);
     let beamline = users::create(&mut world, "joe", &["beamline:line=id23"]);
-    for (reader, is_owner) in [(owner, true), (team, false), (beamline, false)] {
+    for (reader, is_owner) in [(owner, true), (team.clone(), false), (beamline, false)] {
         for request in reads() {
             let response = format!("{:?}", world.insist(reader.clone(), request.clone()).expect("readable"));
             assert_eq!(response.contains(PASSWORD), is_owner, "{reader}, {request:?}: {response}");
@@ -173,6 +174,12 @@ fn other_teams_read_no_planted_password() {
         let events = format!("{:?}", world.replies[&watch]);
         assert_eq!(events.contains(PASSWORD), is_owner, "{reader}: {events}");
     }
+
+    // A rollout has its own copy of the hook, and the history has the earlier declaration.
+    let note = Box::new(ReleaseNote { job: PASSWORD.into(), ..ReleaseNote::default() });
+    world.admin(Request::Deploy { service: "shop".into(), image: "app:2".into(), note });
+    let response = format!("{:?}", world.insist(team, Request::GetService("shop".into())).expect("readable"));
+    assert!(response.contains("app:1") && !response.contains(PASSWORD), "{response}");
 }
 
 #[test]

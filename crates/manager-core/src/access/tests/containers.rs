@@ -29,7 +29,7 @@ fn a_container_may_what_a_user_with_the_granted_role_may_and_gets_no_certificate
         for row in matrix::rows() {
             let kind = Kind::of(&row.request);
             let expected = match kind {
-                Kind::RenewCertificate | Kind::ListLogins => '-',
+                Kind::RenewCertificate | Kind::ListLogins | Kind::ChangeSession | Kind::CheckSession => '-',
                 _ => world.verdict(&user, &row.request),
             };
             assert_eq!(world.verdict(&container(1, 1), &row.request), expected, "{} as {role}", row.name);
