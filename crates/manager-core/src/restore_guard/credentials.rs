@@ -31,6 +31,8 @@ pub(super) struct CredentialList {
     /// Login method and name of each disabled directory user. The enabled ones come and go with
     /// their logins, and are not listed.
     blocked_logins: Vec<(String, String)>,
+    /// The certificate of `orch-manager init` was revoked.
+    init_revoked: bool,
 }
 
 impl CredentialList {
@@ -44,6 +46,7 @@ impl CredentialList {
         let blocked = store.users().iter().filter(|user| user.disabled);
         Self {
             at: store.time(),
+            init_revoked: is_init_revoked(store),
             valid: valid.collect(),
             removed_nodes: removed_nodes[removed_nodes.len().saturating_sub(MAX_REMOVED_NODES)..].to_vec(),
             blocked_logins: blocked
@@ -53,8 +56,8 @@ impl CredentialList {
     }
 
     pub(super) fn has_same_entries(&self, other: &Self) -> bool {
-        (&self.valid, &self.removed_nodes, &self.blocked_logins)
-            == (&other.valid, &other.removed_nodes, &other.blocked_logins)
+        (&self.valid, &self.removed_nodes, &self.blocked_logins, self.init_revoked)
+            == (&other.valid, &other.removed_nodes, &other.blocked_logins, other.init_revoked)
     }
 
     /// Commands that revoke what `store` accepts although it was invalid when this list was made.
@@ -76,7 +79,8 @@ impl CredentialList {
         let nodes = (self.removed_nodes.iter())
             .filter(|id| store.node(**id).is_some())
             .map(|id| Command::RemoveNode { id: *id, force: true });
-        users.chain(tokens).chain(bindings).chain(methods).chain(nodes).collect()
+        let init = (self.init_revoked && !is_init_revoked(store)).then_some(Command::RevokeInitCertificate);
+        users.chain(tokens).chain(bindings).chain(methods).chain(nodes).chain(init).collect()
     }
 
     /// Commands that disable the directory users who were disabled when this list was made.
@@ -110,6 +114,10 @@ pub(super) fn unchecked_message() -> String {
          node, or remove the revoked ones yourself (orchctl user ls, deploy-token ls, deploy-binding ls, \
          login-method ls) and run as root on a manager: {CONFIRM_COMMAND} --keep-credentials"
     )
+}
+
+fn is_init_revoked(store: &Store) -> bool {
+    store.cluster().is_some_and(|cluster| cluster.init_revoked)
 }
 
 fn local_users(store: &Store) -> impl Iterator<Item = &User> {

@@ -162,7 +162,7 @@ impl Manager {
                 self.store.token(*token).is_none_or(|token| Some(token.created) > restored)
             }
             (_, Request::Logs { .. } | Request::GetItem { .. } | Request::GetAudit { .. })
-            | (_, Request::LogIn(_) | Request::RenewCertificate { .. }) => {
+            | (_, Request::LogIn(_) | Request::RenewCertificate { .. } | Request::ChangeSession(_)) => {
                 credentials_checked || matches!(identity, Identity::Operator { .. })
             }
             (_, Request::ConfirmRestore { .. } | Request::Join(_) | Request::Reenrol(_)) => true,

@@ -148,6 +148,18 @@ fn user_and_node_that_were_removed_after_the_backup_stay_out() {
 }
 
 #[test]
+fn init_certificate_that_was_revoked_after_the_backup_stays_revoked() {
+    let (mut world, _) = with_version_1(World::new(10));
+    let backup = make(&mut world);
+    world.admin(Request::RevokeInitCertificate);
+    world.run_for(Duration::from_secs(2));
+    restore_unconfirmed(&mut world, &backup, false);
+    world.run_for(Duration::from_secs(5));
+    let refusal = world.insist(Identity::init_admin(), CONFIRM).expect_err("revoked");
+    assert_eq!(refusal.code, ErrorCode::Unauthenticated);
+}
+
+#[test]
 fn credentials_that_no_node_vouches_for_need_an_explicit_decision() {
     let mut world = World::new(9);
     let user = create_user(&mut world, "bob", UserRole::Admin);

@@ -44,6 +44,8 @@ impl Writer<'_> {
     /// Records that newer states may have existed. The caller stores `cluster`.
     pub(super) fn mark_restored(&mut self, cluster: &mut Cluster, at: ClusterTime) {
         (cluster.restored, cluster.pending_restore) = (Some(at), Some(PendingRestore::default()));
+        // Their owners may have logged out since.
+        cluster.dashboard_sessions = Arc::default();
         self.doubt_writers();
         // Nobody knows how these moves have ended. To go on would replace newer data.
         for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().map(|it| &mut it.spec) {
