@@ -468,7 +468,7 @@ impl Pass<'_> {
             }
             return Err(PendingReason { message: held.why, ..PendingReason::default() });
         }
-        if let Some(message) = self.other_writer(fill) {
+        if let Some(message) = self.other_writer(fill, template) {
             self.soft.waiting_for_home.insert(fill.service.id);
             return Err(PendingReason { message, ..PendingReason::default() });
         }
@@ -500,7 +500,20 @@ impl Pass<'_> {
     }
 
     /// Why a task has to wait for another container that may write to its data.
-    fn other_writer(&mut self, fill: &Fill<'_>) -> Option<String> {
+    fn other_writer(&mut self, fill: &Fill<'_>, template: &TaskTemplate) -> Option<String> {
+        let service = fill.service;
+        // The state does not show yet where this plan has put the hook, or the replica.
+        let is_partner = |taken: &Taken| {
+            matches!(taken.key, Key::Slot(id, slot) if id == service.id && (slot == Slot::HOOK) != (fill.slot == Slot::HOOK))
+        };
+        if (service.rollout.as_ref().is_some_and(|it| it.hook.is_some()) && service.spec.is_single_replica())
+            && self.soft.tentative.iter().any(is_partner)
+            && template.container.volumes().next().is_none()
+            && sole_writer::hook_runs_alone(self.store, service, template)
+        {
+            self.wake(self.now, Key::Service(service.id));
+            return Some("waits until the other writer of its data has a node".to_owned());
+        }
         let is_placed = |other: &Service| self.placed_with_volumes.contains(&other.id);
         if let Some(why) = sole_writer::other_job(self.store, fill.service, is_placed) {
             return Some(why);

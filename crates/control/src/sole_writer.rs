@@ -10,7 +10,7 @@ use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::NodeId,
     service::{Rollout, Service, Slot, TaskTemplate},
-    storage::SlotData,
+    storage::{SlotData, Storage},
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -101,7 +101,7 @@ fn shared_storage<'s>(store: &'s Store, service: &'s Service, task: &'s Task) ->
 }
 
 /// Whether the hook of a release would write to data that allows one writer only.
-fn hook_runs_alone(store: &Store, service: &Service, template: &TaskTemplate) -> bool {
+pub(crate) fn hook_runs_alone(store: &Store, service: &Service, template: &TaskTemplate) -> bool {
     let container = &template.container;
     if container.has_exclusive_volume() {
         return true;
@@ -109,10 +109,11 @@ fn hook_runs_alone(store: &Store, service: &Service, template: &TaskTemplate) ->
     if !service.spec.is_single_replica() || local_data::starts_first(store, service) {
         return false;
     }
-    local_data::last_run(store, service, local_data::first_slot(store, service)).is_some_and(|last| {
-        let has_shared = container.shared_storage(last.storage()).is_some();
-        has_shared || (service.spec.protects_local_data() && last.local_data(service, container).is_some())
-    })
+    let last = local_data::last_run(store, service, local_data::first_slot(store, service));
+    let unknown = Storage::default();
+    let storage = last.map_or(&unknown, Task::storage);
+    let has_local = container.local_directories(storage).next().is_some() || storage.volumes_of(container).next().is_some();
+    container.shared_storage(storage).is_some() || (has_local && service.spec.protects_local_data())
 }
 
 /// The node of the replica that an exclusive hook has to take turns with, which only an agent can do.
@@ -129,19 +130,18 @@ fn is_exclusive_hook(store: &Store, service: &Service, hook: &Task) -> bool {
         && !planted::is(Bug::HookBesideReplica)
 }
 
-/// Whether an exclusive hook has a container, or has succeeded without its rollout knowing yet.
+/// Whether an exclusive hook has a node, or has succeeded without its rollout knowing yet.
 fn holds_data(store: &Store, service: &Service, hook: &Task) -> bool {
     let awaits_it = |rollout: &Rollout| rollout.awaited_hook().is_some() && rollout.target == hook.template;
     let is_unrecorded =
         hook.observed.state == TaskState::Completed && service.rollout.as_ref().is_some_and(awaits_it);
-    let has_container =
-        hook.may_have_container() && !hook.observed.container.is_empty() && !is_on_lost_node(store, hook);
-    (has_container || is_unrecorded) && is_exclusive_hook(store, service, hook)
+    let is_placed = hook.may_have_container() && !is_on_lost_node(store, hook);
+    (is_placed || is_unrecorded) && is_exclusive_hook(store, service, hook)
 }
 
 /// The replicas that must stop so that a hook can start. They serve while the hook's image is pulled.
 pub(crate) fn in_way_of<'s>(store: &'s Store, service: &Service, hook: &Task) -> Vec<&'s Task> {
-    if !holds_data(store, service, hook) {
+    if hook.observed.container.is_empty() || !holds_data(store, service, hook) {
         return Vec::new();
     }
     let replicas = store.replicas_of_service(service.id);
