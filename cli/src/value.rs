@@ -676,7 +676,9 @@ mod tests {
         }
         assert!(mount("src=n,dst=/d,volume-opt=o=rw,volume-opt=o=soft").unwrap_err().contains("twice"));
         assert!(mount(r#"src=n,dst=/d,"volume-opt=o=rw"#).unwrap_err().contains("quote"));
-        assert!(mount("type=bind,source=/data,target=/d,shared").unwrap_err().contains("only a volume"));
+        assert!(mount("type=bind,source=/data,target=/d,shared").unwrap().shared);
+        assert!(mount("type=tmpfs,target=/d,shared").unwrap_err().contains("can be shared"));
+        assert_eq!(mount("target=/d").unwrap().source, MountSource::Anonymous);
         let memory = MountSource::Tmpfs(Tmpfs { size: 64 << 20, mode: 0o1777, ..Tmpfs::default() });
         assert_eq!(mount("type=tmpfs,dst=/t,tmpfs-size=64m,tmpfs-mode=1777").unwrap().source, memory);
         assert_eq!(tmpfs("/t:size=64m,mode=1777").unwrap().source, memory);

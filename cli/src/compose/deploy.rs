@@ -148,7 +148,10 @@ pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
             ("always", RestartCondition::Any),
             ("unless-stopped", RestartCondition::Any),
         ];
-        restart.condition = policy.choice("condition", &words).unwrap_or(restart.condition);
+        // A job has no retries so far, and a number of attempts asks for some.
+        let is_retried = spec.job.is_some() && policy.has("max_attempts");
+        let default = if is_retried { RestartCondition::Any } else { restart.condition };
+        restart.condition = policy.choice("condition", &words).unwrap_or(default);
         restart.delay = policy.duration("delay").unwrap_or(restart.delay);
         restart.max_delay = restart.max_delay.max(restart.delay);
         restart.max_attempts = policy.count("max_attempts").filter(|count| *count > 0);

@@ -53,6 +53,19 @@ fn renamed_service_needs_prune_and_no_rollback_goes_on_without_it() {
 }
 
 #[test]
+fn another_retry_policy_repeats_no_job_and_an_unnamed_volume_keeps_the_named_one() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let job = "deploy: { mode: replicated-job }";
+    let retried = format!("{job}, restart: on-failure, x-orch: {{ on-lost: run-again }}");
+    ends(deploy(&cluster, &[("job", &retried), ("db", "volumes: ['data:/data']")], &["--detach"]), 0, "");
+    let first = id(&cluster, "s_job");
+    ends(deploy(&cluster, &[("job", job), ("db", "volumes: ['/data']")], &["--detach"]), 0, "");
+    assert_eq!(id(&cluster, "s_job"), first);
+    let db = cluster.ctl().ok(&["service", "inspect", "--json", "s_db"]).expect("it is there");
+    assert!(db.contains("s_data") && !db.contains("anonymous\""), "{db}");
+}
+
+#[test]
 fn a_label_that_a_network_does_not_get_is_told() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let file = cluster.dir().join("labelled.yaml");

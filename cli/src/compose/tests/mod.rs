@@ -128,7 +128,7 @@ fn a_file_becomes_services_in_the_order_in_which_they_start() {
     assert!(
         matches!(sources[1], MountSource::Bind(path) if path.starts_with('/') && path.ends_with("/init"))
     );
-    assert_eq!(sources[2], &MountSource::Volume("lab_db-run-x".into()));
+    assert_eq!(sources[2], &MountSource::Anonymous);
 
     let schema = service(&stack, "lab_schema");
     assert!(schema.job.is_some(), "others wait for its end");
@@ -450,15 +450,8 @@ fn options_of_a_volume_are_read_one_by_one() {
 }
 
 #[test]
-fn services_whose_names_end_alike_have_volumes_of_their_own() {
-    let stack = one("services: { api.v1: &it { image: 'web:1', volumes: [/data] }, web.v1: *it }");
-    let source = |at: usize| &stack.services[at].template.container.mounts[0].source;
-    assert_ne!(source(0), source(1));
-}
-
-#[test]
 fn a_job_runs_as_often_as_its_restart_says() {
-    for (restart, retries) in [("no", 0), ("on-failure:1", 1), ("always", 3)] {
+    for (restart, retries) in [("no", 0), ("on-failure:1", 1), ("on-failure", 3), ("always", 0)] {
         let job = format!("{{ image: 'job:1', restart: '{restart}', deploy: {{ mode: replicated-job }} }}");
         let stack = one(&format!("services: {{ job: {job} }}"));
         assert_eq!(stack.services[0].template.restart, model::service::RestartPolicy::retries(retries));
@@ -467,6 +460,13 @@ fn a_job_runs_as_often_as_its_restart_says() {
             one(&format!("services: {{ web: {web}, job: {{ image: 'job:1', restart: '{restart}' }} }}"));
         assert_eq!(service(&awaited, "lab_job").template.restart, stack.services[0].template.restart);
     }
+}
+
+#[test]
+fn a_number_of_attempts_alone_allows_the_retries_of_a_job() {
+    let deploy = "{ mode: replicated-job, restart_policy: { max_attempts: 2 } }";
+    let stack = one(&format!("services: {{ job: {{ image: 'job:1', deploy: {deploy} }} }}"));
+    assert_eq!(stack.services[0].template.restart, model::service::RestartPolicy::retries(2));
 }
 
 #[test]
@@ -583,7 +583,7 @@ services:
     assert_eq!(container.healthcheck.as_ref().unwrap().test.join(" "), "CMD /bin/sh -c pg_isready -d shop");
     let devices = format!("{:?}", container.security.devices);
     assert!(container.security.devices.len() == 4 && !devices.contains("/dev/a"), "{devices}");
-    assert_eq!((load.max_attempts, load.delay), (Some(3), Duration::from_secs(5)));
+    assert_eq!((load.max_attempts, load.delay), (None, Duration::from_secs(5)));
     for path in ["services.web.healthcheck.test", "services.load.network_mode"] {
         assert_ne!(verdict(&stack, path), &Verdict::Honoured, "{path}");
     }

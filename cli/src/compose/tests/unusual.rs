@@ -77,7 +77,7 @@ fn replicas_on_a_node_each_are_the_only_writers_of_their_volume() {
 #[test]
 fn a_replica_that_has_a_node_and_a_volume_to_itself_stops_first() {
     let deploy = "deploy: { placement: { max_replicas_per_node: 1 }, update_config: { order: start-first } }";
-    let stack = with(&format!("image: a:1, volumes: ['/d'], {deploy}"), "").unwrap();
+    let stack = with(&format!("image: a:1, volumes: ['d:/d'], {deploy}"), "volumes: { d: {} }").unwrap();
     assert_eq!(stack.services[0].update.order, UpdateOrder::StopFirst);
     assert!(matches!(verdict(&stack, "services.a.deploy.update_config.order"), Verdict::Mapped(_)));
     let stack = with(&format!("image: a:1, {deploy}"), "").unwrap();

@@ -63,6 +63,30 @@ fn the_cluster_keeps_running_while_the_managers_versions_differ() {
 }
 
 #[test]
+fn a_task_s_storage_enters_the_log_once_all_managers_run_one_version() {
+    let mut world = World::of_three(52);
+    let node = world.join_node();
+    world.create("db", 1);
+    world.until("a replica", |world| running(world) == 1);
+    restart_and_report(&mut world, TWO, "0.3.0");
+    world.until("a session", |world| world.agents[&node].session.is_some());
+    world.run_for(Duration::from_secs(1));
+    let task = |world: &World| world.store(ONE).tasks().find(|task| task.is_active()).expect("a task").clone();
+    let mut observed = task(&world).observed;
+    let volumes = [("/data".to_owned(), "0a".repeat(32))].into();
+    observed.storage = Some(Box::new(model::storage::Storage { volumes, ..Default::default() }));
+    observed.restarts = 1;
+    let report = model::session::TaskReport { task: task(&world).id, observed };
+    world.say(node, AgentMessage::Report(vec![report]));
+    world.until("the rest of the report", |world| task(world).observed.restarts == 1);
+    assert_eq!(task(&world).observed.storage, None);
+
+    assert_ne!(world.leader(), Some(TWO), "the agent keeps its session");
+    world.restart_as(TWO, "1");
+    world.until("the storage", |world| task(world).observed.storage.is_some());
+}
+
+#[test]
 fn a_user_can_be_disabled_but_not_enabled_while_changes_are_paused() {
     let mut world = World::with_older_manager(48);
     let mut code = |disabled| {

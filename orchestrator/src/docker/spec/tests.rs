@@ -182,14 +182,16 @@ fn names_are_read_as_go_reads_them() {
 }
 
 #[test]
-fn a_volume_without_a_name_is_its_services_and_a_constraint_keeps_its_spaces() {
+fn a_volume_without_a_name_is_its_slots_and_a_constraint_keeps_its_spaces() {
     let given = json!({ "Name": "shop_db", "TaskTemplate": {
         "ContainerSpec": { "Image": "app", "Mounts": [{ "Type": "volume", "Target": "/var/lib" }] },
         "Placement": { "Constraints": ["node.labels.site == Hall A"] },
     } });
-    let (spec, warnings) = create(&given, &known()).expect("valid");
-    assert_eq!(spec.template.container.volume_names().collect::<Vec<_>>(), ["shop_db-var-lib"]);
-    assert!(warnings.concat().contains("shop_db-var-lib"), "{warnings:?}");
+    let (mut spec, _) = create(&given, &known()).expect("valid");
+    assert_eq!(spec.template.container.mounts[0].source, MountSource::Anonymous);
+    spec.template.container.mounts[0].source = MountSource::Volume("shop_db-var-lib".into());
+    let (again, _) = change(&spec, &given, &known()).expect("valid");
+    assert_eq!(again.template, spec.template, "a named volume at that path stays");
     assert_eq!(spec.template.placement.constraints[0].to_string(), "node.labels.site==Hall A");
 }
 
@@ -676,7 +678,7 @@ fn attributes_and_roles_of_nodes_may_have_capitals() {
 #[test]
 fn a_job_may_say_a_part_of_its_restart_policy() {
     for (policy, attempts) in [
-        (Value::Null, Some(3)),
+        (Value::Null, None),
         (json!({ "Condition": "on-failure" }), Some(3)),
         (json!({ "Condition": "any", "MaxAttempts": 2 }), Some(2)),
         (json!({ "Condition": "none" }), None),
