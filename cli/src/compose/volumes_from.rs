@@ -83,7 +83,6 @@ fn inheritable(source: &ServiceSpec, known: &Known) -> Result<Vec<Mount>, String
     let refuse = |cause: String| {
         Err(format!("service \"{name}\" {cause}; declare a named volume and mount it in both services"))
     };
-    let is_declared = |mount: &Mount| known.volumes.values().any(|(volume, _)| *volume == mount.source);
     let is_on_node = container.volumes().next().is_some();
     let mut mounts = Vec::new();
     for mount in &container.mounts {
@@ -91,9 +90,6 @@ fn inheritable(source: &ServiceSpec, known: &Known) -> Result<Vec<Mount>, String
         match &mount.source {
             MountSource::Tmpfs(_) => continue,
             MountSource::Anonymous => {
-                return refuse(format!("has a volume at {target} that is not declared under volumes"));
-            }
-            MountSource::Volume(_) if !is_declared(mount) => {
                 return refuse(format!("has a volume at {target} that is not declared under volumes"));
             }
             MountSource::Volume(_) if mount.cache || source.has_a_node_each() => {
