@@ -49,15 +49,15 @@ impl Manager {
                 notes.push(note(volume, node, Some(CopyState::Lost)));
             }
         }
-        // A list that was taken just before a container was created lacks its volumes. The note of
-        // that false loss may still be on its way into the log.
+        // A container may be reported before its volume. And a list that was taken just before the
+        // container was created looks like a loss, whose note may still be on its way into the log.
         let is_noting = self.proposals.any(|purpose| matches!(purpose, Purpose::VolumeLoss));
         for volume in facts.volumes.difference(&before.volumes) {
-            let is_lost = is_noting || self.store.copy_state(volume, node) == Some(CopyState::Lost);
+            let has_state = is_noting || self.store.copy_state(volume, node).is_some();
             let runs_with_it = |task: &Task| {
                 task.observed.state == TaskState::Running && self.volumes_of(task).any(|own| own == volume)
             };
-            if is_lost && self.store.tasks_on_node(node).any(runs_with_it) {
+            if has_state && self.store.tasks_on_node(node).any(runs_with_it) {
                 notes.push(note(volume, node, None));
             }
         }
