@@ -199,6 +199,7 @@ fn command(world: &mut World, words: &[&str]) {
         "engine" if words[1] == "awakes" => world.engine_awakes(),
         "engine" => world.engine_down(),
         "power-off" => world.engine.power_off(world.now),
+        "volumes" => world.feed(Event::EngineVolumes(words[1..].iter().map(ToString::to_string).collect())),
         "lose-containers" => world.engine.containers.clear(),
         "missing" => world.engine.missing.push(words[1].into()),
         "answer" => (0..words.get(1).map_or(1, |n| n.parse().unwrap())).for_each(|_| world.answer_one()),
