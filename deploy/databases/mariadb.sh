@@ -1,8 +1,8 @@
 #!/bin/sh
 # MariaDB 10.11 to 11.8 as a primary or its secondary; see compose.yaml.
 #
-# A commit waits until the secondary has received it, however long that takes. If KILL ends the wait,
-# MariaDB reports success for all commits of that group commit, and a failover can lose them.
+# A commit waits until the secondary has received it, however long that takes. If KILL QUERY ends the
+# wait, MariaDB reports success for all commits of that group commit, and a failover can lose them.
 # Options for the server come after `primary` or `secondary`. With a short
 # --rpl-semi-sync-master-timeout the primary goes on alone, and a failover can lose any commit.
 set -eu

@@ -35,8 +35,8 @@ macro_rules! scenarios {
     };
 }
 
-scenarios!(mariadb_10_11, MARIADB_10_11, commits_return_after_lost_acknowledgements);
-scenarios!(mariadb_11_8, MARIADB_11_8, commits_return_after_lost_acknowledgements);
+scenarios!(mariadb_10_11, MARIADB_10_11, commits_return_after_lost_acknowledgements, copy_ends_waiting_ddl);
+scenarios!(mariadb_11_8, MARIADB_11_8, commits_return_after_lost_acknowledgements, copy_ends_waiting_ddl);
 scenarios!(postgres_15, POSTGRES_15);
 scenarios!(postgres_18, POSTGRES_18);
 
@@ -130,10 +130,22 @@ fn commits_return_after_lost_acknowledgements(pair: &Pair) {
     let waiting = queue_three_commits(&primary);
     secondary.wait_until("a row to arrive", || secondary.try_sql("SELECT * FROM stored").stdout.len() > 1);
     // Acknowledgements that the kernel still holds go with the connection.
-    primary.sql("KILL USER root@'%'");
+    let sender = primary.sql("SELECT id FROM information_schema.processlist WHERE command = 'Binlog Dump'");
+    primary.sql(&format!("KILL {sender}"));
     secondary.host.restore().expect("the link is back");
     waiting.iter().for_each(assert_succeeds);
     assert_eq!(pair.fail_over(primary, secondary.ready()).rows(), [1, 2, 3]);
+}
+
+/// MariaDB's dump needs locks that a waiting `CREATE` holds.
+fn copy_ends_waiting_ddl(pair: &Pair) {
+    let primary = pair.start_primary().ready();
+    let create = primary.spawn_sql("create", "CREATE TABLE stored (number int PRIMARY KEY) ENGINE = MyISAM");
+    primary.waiting_commits(1);
+    let secondary = pair.start_secondary().ready();
+    create.wait_exit(PATIENCE).unwrap();
+    primary.sql("INSERT INTO stored VALUES (1)");
+    assert_eq!(pair.fail_over(primary, secondary).rows(), [1]);
 }
 
 /// Makes the primary remove its log without a commit, which would wait for the secondary.
