@@ -17,24 +17,26 @@ const WRITER: &str = "cd /data; head -c 30000000 /dev/urandom > m; while :; do e
 
 #[test]
 fn snapshot_of_live_files_is_a_state_that_existed_and_the_writer_stays_ready() {
-    let Some((site, directory)) = with_writer("a backup of live files", WRITER) else { return };
+    let Some((site, _directory)) = with_writer("a backup of live files", WRITER) else { return };
     let before = site.running("db");
     let events = || site.ok(&["events", "--after", "0.0", "--filter", "kind=task"]);
     let events_before = events();
     assert!(events_before.contains("running"), "{events_before}");
-    let made = site.cluster.ctl().json(&["volume", "backup", "rows"]).expect("a snapshot");
-    let rows = |file: &str| {
-        let mut restic = Command::new("restic");
-        restic.env("RESTIC_PASSWORD", super::volumes::PASSWORD).args(["--no-cache", "--repo"]);
-        restic.arg(directory.path().join("repository"));
-        restic.args(["dump", made["snapshot"].as_str().expect("an id"), &format!("_data/{file}")]);
-        restic.output().expect("restic").stdout.len()
-    };
-    let (first, last) = (rows("a"), rows("z"));
-    assert!(last > 0 && (last..=last + 1).contains(&first), "a has {first} rows, z has {last}");
+    site.ok(&["volume", "backup", "rows"]);
     assert_eq!((site.running("db"), events()), (before, events_before), "the replica noticed nothing");
     assert!(!is_paused(&site));
     wait::until_true("no staging copy", PATIENCE, || !has_staging_copy(&site)).expect("removed");
+
+    site.ok(&["scale", "db=0"]);
+    wait::until_true("no writer", PATIENCE, || site.running("db").is_empty()).expect("stopped");
+    site.ok(&["volume", "restore", "rows", "--confirm", "rows"]);
+    let rows = |file: &str| -> usize {
+        let size =
+            run(site.host().command("stat").args(["-c", "%s", &format!("{}/{file}", mountpoint(&site))]));
+        size.expect("restored").trim().parse().expect("a size")
+    };
+    let (first, last) = (rows("a"), rows("z"));
+    assert!(last > 0 && (last..=last + 1).contains(&first), "a has {first} rows, z has {last}");
 }
 
 #[test]
@@ -78,10 +80,7 @@ fn volume_that_cannot_be_copied_is_read_in_place_and_counts_only_if_unchanged() 
 
 #[test]
 fn manager_whose_directory_was_copied_back_removes_nothing_until_it_is_confirmed() {
-    if !can_run("nodes: a manager that was set back", &LAB) {
-        return;
-    }
-    let site = Site { cluster: Cluster::start(Plan::lab(1, 1)).expect("a manager and a node") };
+    let Some(site) = Site::start("a manager that was set back") else { return };
     let (ctl, manager, agent) = (site.cluster.ctl(), site.cluster.manager(0), site.node().agent());
     let copy = site.cluster.dir().join("copy");
     manager.stop().expect("stopped");

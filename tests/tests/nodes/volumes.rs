@@ -14,7 +14,7 @@ use tests::wait;
 
 use super::{PATIENCE, Site};
 
-pub const PASSWORD: &str = "canary-71c0de55c1a0";
+const PASSWORD: &str = "canary-71c0de55c1a0";
 /// Goes on counting where the file ends, so that any lost or foreign line leaves a gap.
 const WRITER: &str =
     "cd /data; while :; do echo $(($(cat rows 2>/dev/null | wc -l) + 1)) >> rows; sleep 0.1; done";
@@ -389,10 +389,11 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     let by_hand =
         ["run", "-d", "--name", "look", "--network", "none", "-v", "rows:/data:ro", SHELL, "sleep", "600"];
     engine.docker(&by_hand).expect("somebody looks at the files");
-    let before = site.ok(&["exec", "db", "hostname"]);
+    let container = || site.running("db").remove(0).id;
+    let before = container();
     let refused = ctl.say(&["volume", "move", "rows", "--to", other]);
     assert!(refused.code != 0 && refused.err.contains("container look runs with"), "{refused:?}");
-    assert_eq!(site.ok(&["exec", "db", "hostname"]), before, "it was not stopped for nothing");
+    assert_eq!(container(), before, "it was not stopped for nothing");
     engine.docker(&["rm", "-f", "look"]).expect("removed");
     site.ok(&["volume", "move", "rows", "--to", other]);
     assert!(site.wait_rows(least) >= least && home(&site) == other);
