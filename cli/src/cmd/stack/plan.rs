@@ -6,7 +6,7 @@ use std::{
 };
 
 use model::{
-    container::MountSource::{Bind, Volume},
+    container::MountSource::{Anonymous, Bind, Volume},
     cron::CronSpec,
     hash::Fnv,
     item::{FileMount, ItemKind},
@@ -286,6 +286,10 @@ impl Present {
                     (Volume(left), Volume(new)) => format!(
                         "service {name} gets volume {new} at {target}; its data and their backup schedule stay \
                          with volume {left}. To go on with them, give the volume `name: {left}` in the files"
+                    ),
+                    (Volume(left), Anonymous) => format!(
+                        "service {name} gets an anonymous volume at {target}; its data stays in volume {left}. \
+                         To keep using it, name the mount and give the volume `name: {left}` in the files"
                     ),
                     // Also by `driver_opts` that come or go, under the same name.
                     (Volume(left), Bind(path)) => format!(
