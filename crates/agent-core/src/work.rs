@@ -257,6 +257,8 @@ impl Agent {
             task.observed.message = message;
             return Err(Some(now + LOOK_AGAIN));
         }
+        // Managers ignore a report of an older attempt, and a restarted agent has reported none yet.
+        task.observed.attempt = task.attempt;
         task.reject(message);
         self.dirty.insert(id);
         Err(None)
