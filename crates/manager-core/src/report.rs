@@ -128,11 +128,29 @@ impl Manager {
                 "it calls itself {taken}, as another node does; restart its agent once that is removed"
             ));
         }
+        self.sessions.withheld_volume_options.remove(&node);
+        // An older manager would skip the field, and hold another state than the leader.
+        if facts.volumes_with_options != known.volumes_with_options && !self.runs_one_version() {
+            let reported =
+                std::mem::replace(&mut facts.volumes_with_options, known.volumes_with_options.clone());
+            self.sessions.withheld_volume_options.insert(node, reported);
+        }
         let lost: Vec<String> =
             known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
         self.note_copies_in_facts(node, &facts);
         lost.into_iter().for_each(|volume| self.note_loss(node, volume));
         facts
+    }
+
+    fn take_withheld_volume_options(&mut self) {
+        for (node, volumes_with_options) in std::mem::take(&mut self.sessions.withheld_volume_options) {
+            // A node without a session reports its facts when it connects.
+            let Some((connection, session)) = self.sessions.of_node(node) else { continue };
+            let newest = session.facts.clone().or_else(|| self.store.node(node).map(|it| it.facts.clone()));
+            if let Some(facts) = newest {
+                self.take_facts(connection, Facts { volumes_with_options, ..facts });
+            }
+        }
     }
 
     /// One entry per node is on its way at a time; what comes meanwhile is folded into the next.
@@ -144,6 +162,9 @@ impl Manager {
                 let reports = withheld.map(|(task, observed)| TaskReport { task, observed }).collect();
                 self.take_reports(connection, reports);
             }
+        }
+        if !self.sessions.withheld_volume_options.is_empty() && self.runs_one_version() {
+            self.take_withheld_volume_options();
         }
         if self.sessions.reporting.is_empty() || self.space == SpaceState::Exhausted {
             return;

@@ -174,6 +174,8 @@ pub(crate) struct Sessions {
     pub(crate) reporting: BTreeSet<u64>,
     /// Connections with [withheld](Session::withheld) reports.
     pub(crate) withholding: BTreeSet<u64>,
+    /// [`Facts::volumes_with_options`] that are recorded once all managers run one release.
+    pub(crate) withheld_volume_options: BTreeMap<NodeId, BTreeSet<String>>,
     silent_until: BTreeSet<(Instant, u64)>,
     rivals: BTreeMap<NodeId, Rival>,
     doubles: BTreeMap<NodeId, Double>,

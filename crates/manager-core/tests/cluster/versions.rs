@@ -71,7 +71,8 @@ fn a_task_s_storage_enters_the_log_once_all_managers_run_one_version() {
     restart_and_report(&mut world, TWO, "0.3.0");
     world.until("a session", |world| world.agents[&node].session.is_some());
     world.run_for(Duration::from_secs(1));
-    let task = |world: &World| world.store(ONE).tasks().find(|task| task.is_active()).expect("a task").clone();
+    let task =
+        |world: &World| world.store(ONE).tasks().find(|task| task.is_active()).expect("a task").clone();
     let mut observed = task(&world).observed;
     let volumes = [("/data".to_owned(), "0a".repeat(32))].into();
     observed.storage = Some(Box::new(model::storage::Storage { volumes, ..Default::default() }));
@@ -84,6 +85,25 @@ fn a_task_s_storage_enters_the_log_once_all_managers_run_one_version() {
     assert_ne!(world.leader(), Some(TWO), "the agent keeps its session");
     world.restart_as(TWO, "1");
     world.until("the storage", |world| task(world).observed.storage.is_some());
+}
+
+#[test]
+fn a_node_s_volume_options_enter_the_log_once_all_managers_run_one_version() {
+    let mut world = World::of_three(52);
+    let node = world.join_node();
+    restart_and_report(&mut world, TWO, "0.3.0");
+    world.until("a session", |world| world.agents[&node].session.is_some());
+    world.run_for(Duration::from_secs(1));
+    let mut facts = world.agents[&node].facts();
+    facts.volumes.insert("nfs".into());
+    facts.volumes_with_options.insert("nfs".into());
+    world.say(node, AgentMessage::Facts(facts));
+    let stored = |world: &World| world.store(ONE).node(node).expect("the node").facts.clone();
+    world.until("the other facts", |world| stored(world).volumes.contains("nfs"));
+    assert!(stored(&world).volumes_with_options.is_empty());
+
+    world.restart_as(TWO, "1");
+    world.until("the options", |world| stored(world).volumes_with_options.contains("nfs"));
 }
 
 #[test]
