@@ -224,8 +224,11 @@ impl Manager {
         if work.task == DataTask::List && !nodes.iter().any(is_ready) {
             // It gets the repository's secret: a workstation only if no server can.
             let ready = self.store.nodes().filter(|node| is_ready(&node.id));
-            let ready =
-                ready.min_by_key(|node| node.spec.class == NodeClass::Workstation).map(|node| node.id);
+            let ready = ready
+                .min_by_key(|node| {
+                    (self.store.has_outdated_agent(node), node.spec.class == NodeClass::Workstation)
+                })
+                .map(|node| node.id);
             let coming = self.store.nodes().map(|node| node.id).find(|node| self.is_coming(*node));
             let message = "no node is connected that could ask the repository";
             return ready.ok_or_else(|| self.not_connected(coming, message.into()));

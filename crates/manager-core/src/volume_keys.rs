@@ -25,7 +25,7 @@ impl Manager {
     /// [`DataOrder::repository`] and [`DataOrder::target`] for a task on a node.
     ///
     /// # Errors
-    /// No repository is declared, or its secret cannot be read.
+    /// No repository is declared, its secret cannot be read, or the node's agent is too old to read it.
     pub(crate) fn repositories(
         &self,
         volume: &str,
@@ -36,6 +36,18 @@ impl Manager {
         let root = parse(&secret)?;
         // An agent of 0.3 knows no other repository, and must keep backing up.
         let is_outdated = self.store.node(node).is_some_and(|node| self.store.has_outdated_agent(node));
+        // It would take the last snapshot from before the upgrade for the newest one.
+        let lacks_volume = self.store.node(node).is_some_and(|node| !node.facts.volumes.contains(volume));
+        let is_behind = || self.store.nodes().any(|node| !self.store.has_outdated_agent(node));
+        let reads = matches!(task, DataTask::List | DataTask::Restore { .. });
+        if reads && is_outdated && lacks_volume && is_behind() {
+            let message = format!(
+                "the agent of node {} is outdated and cannot read the newest snapshots of volume {volume}; \
+                 upgrade the agent, or choose another node",
+                self.node_name(node)
+            );
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         let repository = match task {
             DataTask::Backup if !is_outdated => root.without_key(),
             _ if self.has_nodes_key(&root) => root.for_nodes(),
