@@ -144,8 +144,9 @@ impl Survey {
 
     /// Whether the tree can be copied to the disk of `directory`.
     pub fn can_be_copied_beside(&self, directory: &Path) -> bool {
-        !self.has_devices
-            && File::open(directory).and_then(|disk| receive::has_room(&disk, self.bytes)).is_ok()
+        // The copy takes at most half of the free space: services keep writing to that disk.
+        let twice = self.bytes.saturating_mul(2);
+        !self.has_devices && File::open(directory).and_then(|disk| receive::has_room(&disk, twice)).is_ok()
     }
 
     fn walk(&mut self, directory: &File, depth: usize) -> Result<()> {
