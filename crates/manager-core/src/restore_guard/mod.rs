@@ -79,6 +79,7 @@ impl Manager {
         if let Some(list) = credentials.filter(|_| pending.is_some() || is_from_before) {
             let blocks = list.login_blocks(&self.store.clone(), || self.next_id());
             for command in revocations.into_iter().chain(blocks) {
+                self.note_copies_lost_by(&command);
                 self.propose_own(command, Purpose::Nobody);
             }
             if pending.is_some_and(|pending| !pending.credentials_checked) {
