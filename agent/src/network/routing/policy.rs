@@ -12,7 +12,10 @@ use rtnetlink::packet_route::{
 use rustix::io::Errno;
 
 use super::{Bridge, GROUP, HostPort, MARK, Subnet, TABLE};
-use crate::network::kernel::{self, Kernel, LOCAL_TABLE};
+use crate::network::{
+    kernel::{self, Kernel, LOCAL_TABLE},
+    plan,
+};
 
 /// The priority of the kernel's rule for the main table.
 const MAIN_PRIORITY: u32 = 32_766;
@@ -34,8 +37,9 @@ enum Selector {
     Local,
     /// Replaces that rule, and ignores the routes of [`GROUP`].
     LocalWithoutBridges,
-    /// Containers reach their gateway and the addresses of services, in the local table.
-    FromBridge(String),
+    /// Containers reach their gateway and the addresses of services, in the local table. Those
+    /// without a network only within their subnet: a network's addresses are the site's to them.
+    FromBridge(String, Option<Subnet>),
     /// Forwarded packets: replies to containers, and host ports.
     Forwarded,
     /// What the host sends from an address of the bridge: the proxy, probes and the name server.
@@ -110,7 +114,10 @@ impl Installed {
                 selectors.extend(installed.filter(|selector| matches!(selector, Selector::Port(..))));
             }
         }
-        let from_bridges = bridges.iter().map(|bridge| (first, Selector::FromBridge(bridge.name.clone())));
+        let from_bridges = bridges.iter().map(|bridge| {
+            let limit = (!plan::is_bridge_name(&bridge.name)).then_some(bridge.subnet);
+            (first, Selector::FromBridge(bridge.name.clone(), limit))
+        });
         from_bridges
             .chain(selectors.into_iter().map(|selector| (first + 1, selector)))
             .chain([(FALLBACK_PRIORITY, Selector::Fallback)])
@@ -188,13 +195,17 @@ impl Rule {
         header.family = AddressFamily::Inet;
         header.action = RuleAction::ToTable;
         let is_local =
-            self.selector.is_for_all_local_traffic() || matches!(self.selector, Selector::FromBridge(_));
+            self.selector.is_for_all_local_traffic() || matches!(self.selector, Selector::FromBridge(..));
         attributes.push(RuleAttribute::Table(if is_local { LOCAL_TABLE } else { TABLE }));
         attributes.push(RuleAttribute::Priority(self.priority));
         match &self.selector {
             Selector::Local | Selector::Fallback => {}
             Selector::LocalWithoutBridges => attributes.push(RuleAttribute::SuppressIfGroup(GROUP)),
-            Selector::FromBridge(name) => attributes.push(RuleAttribute::IifName(name.clone())),
+            Selector::FromBridge(name, limit) => {
+                header.dst_len = limit.map_or(0, |subnet| subnet.length);
+                attributes.extend(limit.map(|subnet| RuleAttribute::Destination(subnet.base.into())));
+                attributes.push(RuleAttribute::IifName(name.clone()));
+            }
             Selector::Forwarded => {
                 header.flags = RuleFlags::Invert;
                 attributes.push(RuleAttribute::IifName("lo".to_owned()));
@@ -243,9 +254,10 @@ impl Rule {
             [] if is_local => Selector::Local,
             [RuleAttribute::SuppressIfGroup(GROUP)] if is_local => Selector::LocalWithoutBridges,
             [RuleAttribute::IifName(name)]
-                if is_local && has(RuleAttribute::Protocol(RouteProtocol::Kernel)) =>
+                if has(RuleAttribute::Table(LOCAL_TABLE))
+                    && has(RuleAttribute::Protocol(RouteProtocol::Kernel)) =>
             {
-                Selector::FromBridge(name.clone())
+                Selector::FromBridge(name.clone(), destination)
             }
             _ if !has(RuleAttribute::Table(TABLE)) => return None,
             [] => Selector::Fallback,
