@@ -139,7 +139,9 @@ pub fn change(
         has.clone_from(had);
     }
     // `auto` is shown as what it meant, so nobody knows whether the client insists on that.
-    if theirs.update.order == UpdateOrder::StopFirst && spec.order().start_first {
+    // A new number of replicas alone changes what `auto` means, and must not end it.
+    let unscaled = ServiceSpec { mode: present.mode, ..spec.clone() };
+    if theirs.update.order == UpdateOrder::StopFirst && unscaled.order().start_first {
         spec.update.order = UpdateOrder::StopFirst;
     }
     if let (UpdateOrder::Auto, Some(Value::Object(update))) =
