@@ -12,6 +12,15 @@ use crate::python;
 const SELENIUM: &str = "selenium";
 const SCRIPT: &str = "tests/tests/dashboard/browser.py";
 
+/// A login link. It is short-lived, so the browser's driver is installed first.
+///
+/// # Errors
+/// The driver cannot be installed, or the managers refuse the link.
+pub fn login_link(cluster: &Cluster) -> Result<String> {
+    python::packages(&[SELENIUM])?;
+    cluster.ctl().ok(&["dashboard", "--print"])
+}
+
 /// What a function of the script does in a browser; returns what it printed.
 ///
 /// # Errors

@@ -46,7 +46,11 @@ fn cut_hosts_are_replaced_and_their_own_copies_end_when_the_link_is_back() {
 fn replica_of_a_host_that_is_back_serves_while_its_replacement_starts() {
     let Some(site) = Site::start("short cut") else { return };
     let status = "http:8080/ispyb/ispyb-ws/rest/schema/status,interval=300ms";
-    site.create("web", 1, &["--env", "MIMIC_START_MS=12000", "--probe-readiness", status]);
+    site.create(
+        "web",
+        1,
+        &["--env", "MIMIC_START_MS=12000", "--probe-readiness", status, "--update-order", "start-first"],
+    );
     let old = site.whole("web", 1).remove(0);
     let index = site.cluster.index_of(&old.node).expect("its node");
     site.host(index).cut().expect("cut");

@@ -51,7 +51,7 @@ fn slot_of_a_job_on_a_dead_host_runs_again_elsewhere_or_the_job_fails_as_it_says
     let create = |flags: &[&str]| {
         site.ok(&[&["job", "create", "--detach"][..], flags, &[MIMIC_1]].concat());
     };
-    create(&["--name", "again", "--completions", "3"]);
+    create(&["--name", "again", "--completions", "3", "--on-lost", "run-again"]);
     create(&["--name", "once", "--on-lost", "fail", "--constraint", &here]);
     for job in ["again", "once"] {
         let runs = || site.by_node(job).contains_key(&lost).then_some(());

@@ -105,7 +105,7 @@ fn each_page_and_button_works_and_asks_nobody_but_the_manager() {
         return;
     }
     let cluster = busy();
-    let link = cluster.ctl().ok(&["dashboard", "--print"]).expect("a link");
+    let link = tests::browser::login_link(&cluster).expect("a link");
     let picture = std::env::var("PICTURE").unwrap_or_default();
     let node = cluster.node(0).address();
     let (ends, is_over) = mpsc::channel::<()>();

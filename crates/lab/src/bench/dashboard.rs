@@ -38,7 +38,7 @@ pub fn measure(table: &mut Table) -> Result<()> {
     for service in 0..SERVICES {
         create(&cluster, &format!("service-{service}"), REPLICAS)?;
     }
-    let link = cluster.ctl().ok(&["dashboard", "--print"])?;
+    let link = tests::browser::login_link(&cluster)?;
     let ready = cluster.dir().join("browser-is-ready");
     let (said, asked) = thread::scope(|scope| {
         let changes = scope.spawn(|| change(&cluster, &ready));

@@ -4,7 +4,7 @@
 mod beamline;
 pub mod image;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -154,9 +154,17 @@ impl Stage {
     /// The replica that the beamline has its session with.
     fn serving(&self) -> Result<Container> {
         let (_, host) = self.beamline.accepted(Instant::now(), PATIENCE)?;
-        let running =
-            self.cluster.containers(APPLICATION).into_iter().find(|found| found.id.starts_with(&host));
-        running.with_context(|| format!("no container is called {host}"))
+        self.by_host_name()?.remove(&host).with_context(|| format!("no replica has the host name {host}"))
+    }
+
+    /// The running replicas, by the host name that the application reports.
+    fn by_host_name(&self) -> Result<BTreeMap<String, Container>> {
+        let running = self.cluster.containers(APPLICATION).into_iter().filter(|found| found.running);
+        let named = running.map(|found| {
+            let (node, _) = self.cluster.locate(&found)?;
+            Ok((node.engine().inspect(&found.id, "{{.Config.Hostname}}")?, found))
+        });
+        named.collect()
     }
 
     /// A signal to the JVM that the beamline writes to.
@@ -272,13 +280,13 @@ fn there_and_back(stage: &Stage) -> Result<(Duration, Duration)> {
     ok(&deploy(stage, "8.2")?)?;
     let released = began.elapsed();
     stage.settle()?;
-    let left = &stage.replicas() - &before;
+    let mut left = stage.by_host_name()?;
+    left.retain(|_, replica| !before.contains(&replica.id));
     let began = Instant::now();
     ok(&stage.type_in("service rollback ispyb")?)?;
     stage.settle()?;
     let by_left = |write: &writer::Write| {
-        let host = write.answer.as_ref().is_ok_and(|host| left.iter().any(|id| id.starts_with(host)));
-        host && write.ended > began
+        write.answer.as_ref().is_ok_and(|host| left.contains_key(host)) && write.ended > began
     };
     let last = stage.beamline.writes().into_iter().rfind(by_left);
     Ok((released, last.map_or(Duration::ZERO, |write| write.ended - began)))
