@@ -65,6 +65,17 @@ pub(crate) fn last_run<'s>(store: &'s Store, service: &Service, slot: Slot) -> O
     tasks.max_by_key(|task| (task.is_active(), task.created, task.id))
 }
 
+/// The newest task of a slot that has mounted a writable directory, unless that was on a network.
+fn last_run_with_directory<'s>(store: &'s Store, service: &Service, slot: Slot) -> Option<&'s Task> {
+    let container = |task: &Task| service.template_of(task.template).map(|template| &template.container);
+    let mounts_one = |task: &&Task| {
+        container(task).is_some_and(|own| own.mounts.iter().any(|mount| mount.writable_path().is_some()))
+    };
+    let tasks = store.tasks_of_slot(service.id, slot).filter(|task| task.node.is_some() && task.has_run());
+    let last = tasks.filter(mounts_one).max_by_key(|task| (task.is_active(), task.created, task.id))?;
+    container(last)?.local_directories(last.storage()).next().map(|_| last)
+}
+
 /// The slot of the service's first replica; at zero replicas, the slot that would be filled next.
 pub(crate) fn first_slot(store: &Store, service: &Service) -> Slot {
     Slot::Replica(service.slots().next().or_else(|| lowest_with_data(store, service)).unwrap_or(1))
@@ -81,7 +92,15 @@ pub(crate) fn pin(store: &Store, service: &Service, template: &TaskTemplate, slo
     let last =
         last_run(store, service, slot).or_else(|| store.tasks_of_slot(service.id, slot).find(is_unreported));
     let (node, data) = match last {
-        Some(task) => (task.node?, task.local_data(service, &template.container)?),
+        Some(task) => match task.local_data(service, &template.container) {
+            Some(data) => (task.node?, data),
+            // A release has dropped the mount, and this one brings it back.
+            None => {
+                let earlier = last_run_with_directory(store, service, slot)?;
+                let data = earlier.local_data(service, &template.container);
+                (earlier.node?, data.filter(|data| matches!(data, LocalData::Directory(_)))?)
+            }
+        },
         None => {
             let former = store.cluster()?.former_home(&service.spec.name)?;
             // Constraints that exclude the node say that the new service is meant for another one.
@@ -111,8 +130,10 @@ pub(crate) fn has_data(store: &Store, service: &Service, slot: Slot) -> bool {
 
 /// Whether this task is the record of its slot's data.
 pub(crate) fn is_record(store: &Store, service: &Service, task: &Task) -> bool {
-    last_run(store, service, task.slot).is_some_and(|last| last.id == task.id)
-        && has_data(store, service, task.slot)
+    let is_it = |last: Option<&Task>| last.is_some_and(|last| last.id == task.id);
+    let is_pinned = service.spec.is_pinned_by_data() && task.slot == first_slot(store, service);
+    (is_it(last_run(store, service, task.slot)) && has_data(store, service, task.slot))
+        || (is_pinned && is_it(last_run_with_directory(store, service, task.slot)))
 }
 
 /// Whether a surplus slot lies below the only replica's slot, and that one has data. Such a slot is
@@ -224,9 +245,7 @@ pub(crate) fn inherited(store: &Store, service: &Service, task: &Task, slot: Slo
         let volumes = if is_here { last.storage().volumes.clone() } else { Default::default() };
         Some(Storage { volumes, network })
     });
-    SlotData {
-        storage: storage.unwrap_or_default(),
-        is_required: service.spec.protects_local_data(),
-        ..SlotData::default()
-    }
+    let storage = storage.unwrap_or_default();
+    let is_required = service.spec.protects_local_data() && !storage.is_empty();
+    SlotData { storage, is_required, ..SlotData::default() }
 }

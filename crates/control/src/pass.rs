@@ -503,9 +503,7 @@ impl Pass<'_> {
     fn other_writer(&mut self, fill: &Fill<'_>, template: &TaskTemplate) -> Option<String> {
         let service = fill.service;
         // The state does not show yet where this plan has put the hook, or the replica.
-        let is_partner = |taken: &Taken| {
-            matches!(taken.key, Key::Slot(id, slot) if id == service.id && (slot == Slot::HOOK) != (fill.slot == Slot::HOOK))
-        };
+        let is_partner = |taken: &Taken| matches!(taken.key, Key::Slot(id, slot) if id == service.id && (slot == Slot::HOOK) != (fill.slot == Slot::HOOK));
         if (service.rollout.as_ref().is_some_and(|it| it.hook.is_some()) && service.spec.is_single_replica())
             && self.soft.tentative.iter().any(is_partner)
             && template.container.volumes().next().is_none()

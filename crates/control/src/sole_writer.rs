@@ -69,7 +69,15 @@ fn lost_writer(store: &Store, service: &Service, (began, now): (ClusterTime, Clu
     }
     let is_leaving =
         |task: &&Task| task.may_have_container() && (!task.is_active() || is_on_lost_node(store, task));
-    store.tasks_of_service(service.id).filter(is_leaving).find_map(|task| {
+    // A replica has run beside this task already, when the service had several or allowed it.
+    let last = local_data::last_run(store, service, local_data::first_slot(store, service));
+    let was_accepted = |task: &Task| {
+        let is_other_replica = |last: &Task| task.slot != last.slot && task.slot != Slot::HOOK;
+        is_on_lost_node(store, task)
+            && last.is_some_and(|last| last.created > task.created || is_other_replica(last))
+    };
+    let leaving = store.tasks_of_service(service.id).filter(is_leaving);
+    leaving.filter(|task| !was_accepted(task)).find_map(|task| {
         // Whoever declares start-first accepts two writers.
         let storage = shared_storage(store, service, task).filter(|_| !service.spec.order().start_first)?;
         let node = node_name(store, task.node?);
@@ -112,7 +120,8 @@ pub(crate) fn hook_runs_alone(store: &Store, service: &Service, template: &TaskT
     let last = local_data::last_run(store, service, local_data::first_slot(store, service));
     let unknown = Storage::default();
     let storage = last.map_or(&unknown, Task::storage);
-    let has_local = container.local_directories(storage).next().is_some() || storage.volumes_of(container).next().is_some();
+    let has_local = container.local_directories(storage).next().is_some()
+        || storage.volumes_of(container).next().is_some();
     container.shared_storage(storage).is_some() || (has_local && service.spec.protects_local_data())
 }
 

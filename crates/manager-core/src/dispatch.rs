@@ -50,9 +50,11 @@ impl Dirty {
 /// What one node was sent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sent {
-    /// The [`set_hash`] of each assignment alone. With the node's name it covers all that can change
+    /// The [`set_hash`] of each assignment alone. With the other fields it covers all that can change
     /// of one: a template's contents never do.
     hashes: BTreeMap<TaskId, u64>,
+    /// The tasks that must not start without their slot's data.
+    requiring_data: BTreeSet<TaskId>,
     node_name: String,
 }
 
@@ -134,13 +136,20 @@ impl Manager {
         }
         let Some((_, session)) = self.sessions.of_node(node) else { return };
         let State::Open(open) = &mut session.state else { return };
-        let Sent { hashes, node_name } = &mut open.sent;
+        let Sent { hashes, requiring_data, node_name } = &mut open.sent;
         let renamed = upsert.first().filter(|first| first.node_name != *node_name);
         let is_renamed = renamed.map(|first| node_name.clone_from(&first.node_name)).is_some();
-        remove.retain(|id| hashes.remove(id).is_some() && !whole);
+        remove.retain(|id| {
+            requiring_data.remove(id);
+            hashes.remove(id).is_some() && !whole
+        });
         upsert.retain(|assignment| {
             let hash = set_hash([assignment]);
-            hashes.insert(assignment.task, hash) != Some(hash) || whole || is_renamed
+            let has_other_need = match assignment.data.is_required {
+                true => requiring_data.insert(assignment.task),
+                false => requiring_data.remove(&assignment.task),
+            };
+            hashes.insert(assignment.task, hash) != Some(hash) || has_other_need || whole || is_renamed
         });
         if !whole && upsert.is_empty() && remove.is_empty() {
             return;
@@ -150,7 +159,8 @@ impl Manager {
         // difference is empty.
         let has_it = whole && open.offered == Some(hash);
         if has_it {
-            upsert.clear();
+            // The hash does not tell whether a slot's data is still required.
+            upsert.retain(|assignment| !assignment.data.storage.is_empty());
         }
         let base = (has_it || !whole).then_some(open.fence.sequence);
         (open.whole, open.offered) = (false, None);

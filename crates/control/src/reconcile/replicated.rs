@@ -194,5 +194,12 @@ fn best_first(store: &Store, service: &Service, wanted: u32, silent: &BTreeSet<N
         }
         places.sort_by_key(|place| (place.has_no_node, place.fitness, place.is_ahead, place.count));
     }
+    let has_data = |place: &Place| local_data::has_data(store, service, Slot::Replica(place.number));
+    if service.spec.is_pinned_by_data() && places.iter().any(has_data) {
+        // After a scale from 1 to 2 and back, the data is with the replica that was there first.
+        let since =
+            |number| store.tasks_of_slot(service.id, Slot::Replica(number)).map(|it| it.created).min();
+        places.sort_by_key(|place| (!has_data(place), place.is_ahead, since(place.number)));
+    }
     places.into_iter().map(|place| place.number).collect()
 }

@@ -35,6 +35,7 @@ mod sealing;
 mod secrets;
 mod sessions;
 mod signatures;
+mod slot_data;
 mod standby;
 mod traffic;
 mod users;
