@@ -29,6 +29,8 @@ fn agent_keeps_its_identity_assignments_and_logs() {
         let lab = Lab::start(1).expect("a host");
         let engine = lab.host(0).engine();
         engine.load(&image::mimic_archive().expect("the images")).expect("loaded");
+        // The recorded node had this volume, and no task starts on a lost one.
+        engine.docker(&["volume", "create", "db"]).expect("a volume");
         let (sandbox, expected) = open(release, Some(lab.host(0)));
         let recorded = expected["containers"].as_array().expect("a list of containers");
 
