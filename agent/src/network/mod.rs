@@ -15,6 +15,7 @@ pub mod dial;
 mod firewall;
 pub mod keep;
 mod kernel;
+mod nft;
 pub mod plan;
 pub mod ports;
 pub mod resolver;

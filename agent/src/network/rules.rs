@@ -1,15 +1,18 @@
 //! Packet rules: one table of our own for all networks, replaced as a whole. Another program's
 //! tables are never changed.
 
-use std::{collections::BTreeSet, process::Stdio};
+use std::collections::BTreeSet;
 
 use model::{
     id::NodeId,
     route::{NetworkRoute, VIRTUAL_PORT},
 };
-use tokio::{io::AsyncWriteExt, process::Command};
+use tokio::process::Command;
 
-use super::plan;
+use super::{
+    nft::{Failure, apply, nft},
+    plan,
+};
 use crate::config::MESH_PORT;
 
 /// Replaces the table, for at least one network. `mesh_port`: where this node is dialled, or 0.
@@ -22,14 +25,6 @@ pub async fn replace(
     networks: impl Iterator<Item = &NetworkRoute>,
 ) -> Result<(), String> {
     apply(&table(node, mesh_port, networks)).await
-}
-
-/// Runs a script of `nft` as one transaction.
-///
-/// # Errors
-/// As [`replace`].
-pub async fn apply(script: &str) -> Result<(), String> {
-    nft(script).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// The table with what it has counted since it was replaced; empty if it cannot be read.
@@ -75,16 +70,6 @@ pub async fn remove(node: NodeId) -> Result<(), String> {
         }
         other => other.map(drop).map_err(|error| error.to_string()),
     }
-}
-
-/// Why `nft` did not do what it was asked.
-#[derive(Debug, thiserror::Error)]
-enum Failure {
-    /// It is not there, or only root may use it.
-    #[error("nft cannot be used ({0}): service names need it, and an agent that runs as root")]
-    Unusable(String),
-    #[error("nft refuses our rules: {0}")]
-    Refused(String),
 }
 
 fn name(node: NodeId) -> String {
@@ -142,30 +127,6 @@ fn table<'a>(node: NodeId, mesh_port: u16, networks: impl Iterator<Item = &'a Ne
          \x20 chain guard {{\n    type filter hook input priority -10; policy accept;\n\
          \x20   tcp dport {VIRTUAL_PORT} ct status & dnat == 0 drop\n{guards}  }}\n{before}{after}}}\n"
     )
-}
-
-/// What it prints.
-async fn nft(script: &str) -> Result<String, Failure> {
-    let child = Command::new("nft")
-        .args(["-f", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn();
-    let mut child =
-        child.map_err(|error| Failure::Unusable(format!("{error}; install the package nftables")))?;
-    let refused = |error: std::io::Error| Failure::Refused(error.to_string());
-    if let Some(mut input) = child.stdin.take() {
-        input.write_all(script.as_bytes()).await.map_err(refused)?;
-    }
-    let output = child.wait_with_output().await.map_err(refused)?;
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false if said.contains("Operation not permitted") => Err(Failure::Unusable(said)),
-        false => Err(Failure::Refused(said)),
-    }
 }
 
 #[cfg(test)]

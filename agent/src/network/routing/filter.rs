@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use model::container::Protocol;
 
 use super::{Bridge, GROUP, HostPort, MARK};
-use crate::network::rules;
+use crate::network::nft;
 
 /// Adding the table first makes its deletion succeed in any case.
 const DELETE: &str = "add table ip orch_routing\ndelete table ip orch_routing\n";
 
 pub(super) async fn replace(bridges: &[Bridge], host_ports: &[HostPort]) -> Result<(), String> {
-    rules::apply(&table(bridges, host_ports)).await
+    nft::apply(&table(bridges, host_ports)).await
 }
 
 pub(super) async fn remove() -> Result<(), String> {
-    rules::apply(DELETE).await
+    nft::apply(DELETE).await
 }
 
 /// - `from_containers` and `to_containers` mark connections between a container and another address
