@@ -111,10 +111,14 @@ impl Manager {
         self.act(Action::Backup(Box::new(Backup { handle, to, view, keyring, state })));
     }
 
-    /// The state as this manager has applied it, in constant time. `None` while it replays its log,
-    /// or lacks the state or a data key.
+    /// The state as this manager has applied it, in constant time. `None` while it has no leader,
+    /// replays its log, or lacks the state or a data key.
     pub fn local_snapshot(&self) -> Option<LocalSnapshot> {
-        let is_ready = self.node.applied() >= self.node.committed() && self.missing_key_in_use().is_none();
+        let node = &self.node;
+        // After a restart, only a leader of the present term tells how much of the log is committed.
+        let knows_commit = node.leader().is_some() && node.term_of(node.applied()) == Some(node.term());
+        let is_ready =
+            knows_commit && node.applied() >= node.committed() && self.missing_key_in_use().is_none();
         is_ready.then(|| self.capture()).flatten()
     }
 
