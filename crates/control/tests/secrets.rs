@@ -125,7 +125,7 @@ fn a_new_value_comes_to_the_database_before_the_application_that_needs_it() {
     world.settle();
     rotate(&mut world, vec![]);
     world.decide();
-    let has_begun = |id| world.store.tasks_of_service(id).count() > 1;
+    let has_begun = |id| world.store.tasks_of_service(id).any(|task| !task.is_active());
     assert_eq!((has_begun(db), has_begun(app)), (true, false));
     world.settle();
     assert_eq!(world.store.tasks_of_service(app).count(), 2);

@@ -57,7 +57,8 @@ fn run_that_is_stuck_is_a_problem_of_its_cron() {
 fn replica_that_starts_slowly_in_a_release_needs_nobody() {
     let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
     let ctl = cluster.ctl();
-    ctl.ok(&["service", "create", "--name", "web", MIMIC_1]).expect("created");
+    ctl.ok(&["service", "create", "--name", "web", "--update-order", "start-first", MIMIC_1])
+        .expect("created");
     cluster.node(0).agent().hang_up().expect("SIGHUP ends no agent");
     let never = "tcp:9,interval=200ms";
     ctl.ok(&["service", "update", "web", "--probe-startup", never, "--detach"]).expect("updated");

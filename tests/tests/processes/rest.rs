@@ -122,9 +122,10 @@ fn a_declaration_leaves_versions_and_labels_of_secrets_to_the_cluster() {
     declared["template"]["container"]["configs"] = json!([{ "name": "app" }]);
     assert_eq!(site.put("/services/web", &declared).0, 201);
     assert_eq!(site.put("/secrets/pw", &json!({ "value": "bad" })).0, 200, "its labels stay");
+    assert_eq!(site.put("/configs/app", &json!({ "value": "bad" })).0, 200);
     assert_eq!(post("/services/web/rollback", &[]), 202);
     let (_, tag, again) = site.put("/services/web", &site.get("/services/web?spec=true"));
-    assert_eq!(again["service"]["template"], 3, "the rollback is its last release");
+    assert_eq!(again["service"]["template"], 4, "the rollback is its last release");
 
     let lacking = site.put("/configs/app", &json!({ "value": "{{ secret \"other\" }}" }));
     assert!(
@@ -181,7 +182,7 @@ fn a_key_that_another_caller_has_used_is_free() {
 }
 
 #[test]
-fn a_plain_rollback_does_not_choose_between_an_old_secret_and_one_that_never_worked() {
+fn no_rollback_restores_a_replaced_value_of_a_secret() {
     let site = Site::start();
     let post = |path, body| site.ask(Method::POST, path, &[], &body).0;
     let mut declared = web("registry.example/web:1");
@@ -194,7 +195,7 @@ fn a_plain_rollback_does_not_choose_between_an_old_secret_and_one_that_never_wor
         assert_eq!(site.put("/secrets/pw", &json!({ "value": value })).0, 200);
     }
     assert_eq!(post("/services/web/rollback", Value::Null), 409);
-    assert_eq!(post("/services/web/rollback", json!({ "release": 1 })), 202);
+    assert_eq!(post("/services/web/rollback", json!({ "release": 1 })), 409);
 }
 
 #[test]

@@ -775,18 +775,18 @@ fn prune_ends_a_cron_before_the_service_that_its_runs_use() {
 }
 
 #[test]
-fn service_that_was_rolled_back_to_an_older_external_secret_is_told_of() {
+fn service_that_was_rolled_back_to_an_older_external_config_is_told_of() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let ctl = cluster.ctl();
-    let text = "secrets: { key: { external: true } }\n\
-                services: { web: { image: 'app:1', secrets: [key], deploy: { replicas: 0 } } }";
+    let text = "configs: { key: { external: true } }\n\
+                services: { web: { image: 'app:1', configs: [key], deploy: { replicas: 0 } } }";
     let run = |verb: &str| ctl.say_to(&["stack", verb, "-c", "-", "s"], text);
-    ends(ctl.say_to(&["secret", "create", "key", "-"], "one"), 0, "");
+    ends(ctl.say_to(&["config", "create", "key", "-"], "one"), 0, "");
     ends(run("deploy"), 0, "");
-    ends(ctl.say_to(&["secret", "update", "key", "-"], "two"), 0, "");
+    ends(ctl.say_to(&["config", "update", "key", "-"], "two"), 0, "");
     assert!(!run("deploy").err.contains("keeps version"));
     ctl.ok(&["service", "rollback", "s_web"]).expect("it is back");
     for verb in ["diff", "deploy"] {
-        ends(run(verb), 0, "s_web keeps version 1 of secret key, whose newest is 2");
+        ends(run(verb), 0, "s_web keeps version 1 of config key, whose newest is 2");
     }
 }
