@@ -28,7 +28,7 @@ use rustix::fs::{XattrFlags, setxattr};
 use time::OffsetDateTime;
 
 use super::{
-    Engine, cause, create,
+    CREATE_TIMEOUT, Engine, cause, create,
     credentials::{self, Login},
     error::{DISK_FULL, Doing, sorted, within},
     hold::Holds,
@@ -39,9 +39,6 @@ use crate::{docker_api::DockerApi, host_ports::are_free_for, sharing};
 
 /// An engine that lives answers a ping in milliseconds.
 const PING: Duration = Duration::from_secs(5);
-/// The engine mounts new volumes and fills them from the image. One that is given up goes on, and
-/// keeps the name from the next try.
-pub(super) const CREATE: Duration = Duration::from_secs(600);
 /// Reading and removing take tens of milliseconds, seconds on a machine that is overloaded.
 const SHORT: Duration = Duration::from_secs(60);
 /// Starts queue in the engine.
@@ -69,7 +66,7 @@ impl Engine {
         match call {
             EngineCall::Ping => within(PING, self.ping()).await,
             EngineCall::Pull { image, login, from } => within(PULL, self.pull(&image, login, from)).await,
-            EngineCall::Create(request) => within(CREATE, self.create(&request)).await,
+            EngineCall::Create(request) => within(CREATE_TIMEOUT, self.create(&request)).await,
             EngineCall::Start { container } => within(START, self.start(&container)).await,
             EngineCall::Stop { container, grace } => {
                 let grace = match grace {

@@ -20,7 +20,7 @@ use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind};
 use model::{container::MountSource, volume::former_of};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-use super::{Engine, calls::CREATE, exchange};
+use super::{CREATE_TIMEOUT, Engine, exchange};
 
 /// The markers' directory, in the agent's.
 pub const MARKERS: &str = "filling";
@@ -108,8 +108,9 @@ impl Engine {
             Some(facts) if facts.has_files == Some(false) && facts.containers.is_empty() => {}
             Some(facts)
                 if facts.has_files == Some(true)
-                    && marked
-                        .is_some_and(|at| !has_changed_since(Path::new(&facts.directory), at + CREATE))
+                    && marked.is_some_and(|at| {
+                        !has_changed_since(Path::new(&facts.directory), at + CREATE_TIMEOUT)
+                    })
                     && self.users_of_volume(volume).await?.is_empty() =>
             {
                 self.set_partial_copy_aside(volume, Path::new(&facts.directory)).await?;

@@ -55,6 +55,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error as DockerError};
@@ -85,6 +86,9 @@ pub use networks::ISOLATED;
 pub const DEFAULT_ADDRESS: &str = "unix:///var/run/docker.sock";
 /// For what bollard does by itself. Each call has a limit of its own, chosen where it is made.
 const CLIENT_TIMEOUT_S: u64 = 24 * 3600;
+/// For creating a container: the engine mounts new volumes and fills them from the image. A call
+/// that times out goes on in the engine, and keeps the container's name from the next try.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An engine. Cheap to clone; every call makes a connection of its own, so a hanging call delays no other.
 #[derive(Debug, Clone)]

@@ -15,7 +15,6 @@ use store::Store;
 
 use crate::{
     home,
-    local_data::starts_first,
     reconcile::slot::is_healthy,
     scheduler::{Batch, Want, nodes::Nodes, view::built},
     slots,
@@ -86,7 +85,7 @@ fn may_move(store: &Store, service: &Service) -> bool {
     matches!(service.spec.mode, Mode::Replicated(_))
         && !service.removing
         && service.job.is_none()
-        && starts_first(store, service)
+        && store.starts_first(service)
         && service.spec.template.placement.spread.is_empty()
         && !slots::is_under_way(service)
 }

@@ -54,11 +54,6 @@ pub(crate) fn describe(store: &Store, service: &Service) -> Option<String> {
     Some(format!("the replica stays on node {}, which has {}", node.facts.hostname, pin.data))
 }
 
-/// Whether updates start a replica before they stop its predecessor.
-pub(crate) fn starts_first(store: &Store, service: &Service) -> bool {
-    service.spec.order_with(|| store.replicas_of_service(service.id)).start_first
-}
-
 /// The task that has the slot's newest data.
 pub(crate) fn last_run<'s>(store: &'s Store, service: &Service, slot: Slot) -> Option<&'s Task> {
     let tasks = store.tasks_of_slot(service.id, slot).filter(|task| task.node.is_some() && task.has_run());

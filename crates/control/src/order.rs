@@ -78,9 +78,7 @@ fn comes_first(store: &Store, service: &Service, needed: &Service) -> bool {
     let is_deployed_with = deployments
         .is_some_and(|(own, other)| own == other || (own.0 == other.0 && (may_migrate || has_waited)));
     let is_due = if goes_back {
-        other.state == RolloutState::RollingBack
-            && !crate::local_data::starts_first(store, needed)
-            && !is_frozen()
+        other.state == RolloutState::RollingBack && !store.starts_first(needed) && !is_frozen()
     } else if is_deployed_with {
         !service.overrides_freezes() || !is_frozen()
     } else {

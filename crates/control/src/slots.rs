@@ -15,9 +15,7 @@ use planted::Bug;
 use store::Store;
 
 use crate::{
-    enforce,
-    local_data::starts_first,
-    order,
+    enforce, order,
     pass::{Key, Pass},
     reconcile::{
         global,
@@ -110,7 +108,7 @@ fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &
         node.state == NodeState::Down || !node.facts.engine_ok || is_just_back
     });
     is_unconfirmed
-        && starts_first(pass.store, service)
+        && pass.store.starts_first(service)
         && !is_on_lost_node(pass.store, new)
         && (old.template == new.template || [old, new].iter().all(|task| pass.store.is_current(task)))
         && [old, new].iter().all(|task| !wants_to_move(pass, service, task))
@@ -276,7 +274,7 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy, now: Cluste
     };
     // No healthy replica could be stopped then, and the release may be what mends the others.
     let last_allowed = service.spec.update.parallelism.saturating_sub(1) as usize;
-    let sick_first = !starts_first(store, service)
+    let sick_first = !store.starts_first(service)
         && slots.iter().filter(|(.., slot)| is_sick(*slot)).nth(last_allowed).is_some();
     // One that was rejected, or the canary of a release that this one has superseded.
     let from = service.rollout.as_ref().and_then(|rollout| rollout.from).unwrap_or(service.template);

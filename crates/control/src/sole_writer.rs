@@ -37,7 +37,7 @@ pub fn slot_data(store: &Store, service: &Service, task: &Task) -> SlotData {
         return SlotData { is_exclusive, ..data.unwrap_or_default() };
     }
     let has_predecessor = store.tasks_of_slot(service.id, task.slot).any(|it| it.created < task.created);
-    let overlaps = has_predecessor && local_data::starts_first(store, service);
+    let overlaps = has_predecessor && store.starts_first(service);
     SlotData { overlaps, ..local_data::inherited(store, service, task, task.slot) }
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn hook_runs_alone(store: &Store, service: &Service, template: &TaskT
     if container.has_exclusive_volume() {
         return true;
     }
-    if !service.spec.is_single_replica() || local_data::starts_first(store, service) {
+    if !service.spec.is_single_replica() || store.starts_first(service) {
         return false;
     }
     let last = local_data::last_run(store, service, local_data::first_slot(store, service));

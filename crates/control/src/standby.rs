@@ -20,7 +20,7 @@ use model::{
 use crate::{
     enforce,
     home::{self, Home},
-    local_data::{Pin, starts_first},
+    local_data::Pin,
     pass::{Key, Pass},
     reconcile::slot::{SlotTasks, has_engine, is_healthy, node_of},
     room,
@@ -112,7 +112,7 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     }
     // A rollback brings back the order too; only with `auto` can it recall one beside the other.
     let may_be_recalled = service.spec.update.order != UpdateOrder::StopFirst && pass.store.is_current(task);
-    if !starts_first(pass.store, service) && !may_be_recalled {
+    if !pass.store.starts_first(service) && !may_be_recalled {
         return Err("its service stops a replica before it starts the next".into());
     }
     let contents = |version| service.template_of(version);

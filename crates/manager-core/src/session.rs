@@ -24,9 +24,7 @@ use model::{
     time::{Instant, WallTime},
 };
 
-use crate::{
-    Action, Manager, dispatch::Sent, proposal::Purpose, restore_guard::SentCheckpoint, routes, views::to_u32,
-};
+use crate::{Action, Manager, checkpoint, dispatch::Sent, proposal::Purpose, routes, views::to_u32};
 
 /// So far a clock may be off: the network and a busy machine take their time, and logs are compared by people.
 const CLOCK_OFF: Duration = Duration::from_secs(30);
@@ -86,7 +84,7 @@ pub(crate) struct Open {
     /// The next set is a whole one.
     pub(crate) whole: bool,
     pub(crate) routes: routes::Sent,
-    pub(crate) checkpoint: SentCheckpoint,
+    pub(crate) checkpoint: checkpoint::Sent,
     /// The time between two beats that it was asked for.
     heartbeat: Duration,
 }
@@ -616,7 +614,7 @@ impl Manager {
             offered: Some(hello.hash),
             whole: true,
             routes: routes::Sent::default(),
-            checkpoint: SentCheckpoint::default(),
+            checkpoint: checkpoint::Sent::default(),
             heartbeat,
         }));
         lead.routes.greet(node);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{command::Decision, id::TaskId, service::TemplateVersion, time::ClusterTime};
+use crate::{id::TaskId, service::TemplateVersion};
 
 /// The command that lets restored managers continue.
 pub const CONFIRM_COMMAND: &str = "orchctl manager confirm-restore";
@@ -15,23 +15,6 @@ pub const CONFIRM_COMMAND: &str = "orchctl manager confirm-restore";
 pub struct PendingRestore {
     /// A node has reported which credentials were valid last, and all others are revoked again.
     pub credentials_checked: bool,
-}
-
-/// A step of a restore, as the log records it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RestoreStep {
-    /// A node has proven that the cluster had a newer state.
-    Detected {
-        /// The time of the restore from now on; `decisions` refer to it.
-        at: ClusterTime,
-        /// Stops the releases, jobs and cron runs that the lost history may have finished.
-        decisions: Vec<Decision>,
-    },
-    /// Sets [`PendingRestore::credentials_checked`].
-    CredentialsChecked,
-    /// An admin has accepted the restored state.
-    Confirmed,
 }
 
 /// Evidence of the managers' state that a node stores and presents when it connects. Both parts are

@@ -381,6 +381,11 @@ impl Store {
         self.managers_version().is_some_and(|managers| managers.is_newer_than(&node.facts.agent))
     }
 
+    /// Whether updates of a service start a replica before they stop its predecessor.
+    pub fn starts_first(&self, service: &Service) -> bool {
+        service.spec.order_with(|| self.replicas_of_service(service.id)).start_first
+    }
+
     /// Whether a task runs what its service declares now: the newest template, or one of the same contents and the same
     /// image (after a rollback the tasks that were never replaced), on a node where that may run. False when the service is gone.
     pub fn is_current(&self, task: &Task) -> bool {

@@ -21,7 +21,6 @@ use model::{
 
 use super::slot::{SlotTasks, is_healthy, is_on_lost_node, may_begin_elsewhere, node_of};
 use crate::{
-    local_data::starts_first,
     pass::{Key, Pass},
     slots::{confirmed, is_outdated, wants_to_move},
 };
@@ -39,8 +38,7 @@ pub(super) fn has_lost_engine(
     node: &Node,
 ) -> bool {
     let (true, [task]) = (node.facts.engine_lost, &tasks.active[..]) else { return false };
-    let may_double =
-        service.job.is_none() && starts_first(pass.store, service) && pass.store.is_current(task);
+    let may_double = service.job.is_none() && pass.store.starts_first(service) && pass.store.is_current(task);
     if !(may_double || may_begin_elsewhere(service, task))
         || task.moves
         || pass.has_acted(service.id, task.slot)
@@ -68,7 +66,7 @@ pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, t
     let is_wanted = task.observed.is_healthy() && !task.moves && !is_outdated(pass, service, task);
     // One of a release before gets a replacement like itself, which may have a lease.
     let may_double = pass.store.is_current(task) || service.spec_with(task.template).order().start_first;
-    is_wanted && starts_first(pass.store, service) && may_double && !needs_pause
+    is_wanted && pass.store.starts_first(service) && may_double && !needs_pause
 }
 
 /// Whether a task on a lost node stays wanted beside the successor that a release has given it.

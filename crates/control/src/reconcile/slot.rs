@@ -11,8 +11,6 @@ use model::{
 use planted::Bug;
 use store::Store;
 
-use crate::local_data::starts_first;
-
 /// The tasks of one slot by their part in it.
 pub(crate) struct SlotTasks<'a> {
     /// Wanted and not ended, oldest first; two during a start-first replacement.
@@ -108,7 +106,7 @@ pub(crate) fn is_left_behind(store: &Store, task: &Task) -> bool {
     node_of(store, task).is_some_and(is_given_up)
         && store
             .service(task.service)
-            .is_some_and(|service| starts_first(store, service) || may_begin_elsewhere(service, task))
+            .is_some_and(|service| store.starts_first(service) || may_begin_elsewhere(service, task))
 }
 
 /// Whether a job's task has had no container, as far as its node has said, and another node can do

@@ -19,7 +19,6 @@ use super::{
 };
 use crate::{
     loads,
-    local_data::starts_first,
     pass::Pass,
     reconcile::slot::is_coming_back,
     room,
@@ -205,7 +204,7 @@ pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
     };
     let would_stop =
         |task: &Task| task.is_active() && task.node.is_some() && (is_global || !store.is_current(task));
-    let is_lost = (is_global || !starts_first(store, service))
+    let is_lost = (is_global || !store.starts_first(service))
         && service.spec.update.failure_action != FailureAction::Continue
         && !store.nodes().filter(admits).any(|node| room::is_large_enough(node, template))
         && store.replicas_of_service(service.id).any(would_stop);

@@ -40,7 +40,6 @@ use super::{
 };
 use crate::{
     fetches::Fetch,
-    local_data::starts_first,
     pass::{Key, Pass},
     reconcile::slot::is_healthy,
     slots::is_under_way,
@@ -60,7 +59,7 @@ fn patience(service: &Service) -> Duration {
 
 /// What fetching may take of a rollout's time, beside its batches.
 pub(super) fn time(pass: &Pass<'_>, service: &Service) -> Duration {
-    let fetches = pass.fetches.on && !starts_first(pass.store, service);
+    let fetches = pass.fetches.on && !pass.store.starts_first(service);
     if fetches && service.spec.update.deadline.is_none() { patience(service) } else { Duration::ZERO }
 }
 
@@ -132,7 +131,7 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     let is_new = || {
         image(old.template) != image(rollout.target) || !fetch.binds(pass.store).into_iter().all(is_mounted)
     };
-    ((!starts_first(pass.store, service) || standing.needs_its_room) && is_new()).then_some(fetch)
+    ((!pass.store.starts_first(service) || standing.needs_its_room) && is_new()).then_some(fetch)
 }
 
 /// Whether a slot's node is asked for the image once more before its replica is stopped.
@@ -192,7 +191,7 @@ pub(super) fn catch_up(
         // With start-first, the first thing that is done in a slot leaves the old replica there.
         // No slot counts as healthy once the plan has anything for it, even a new reason to wait.
         let serves = standing.healthy || standing.goes.is_some_and(|old| is_healthy(pass.store, old));
-        let stays = starts_first(pass.store, service) && serves && !standing.good;
+        let stays = pass.store.starts_first(service) && serves && !standing.good;
         let is_left =
             (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot));
         is_left || standing.frozen.is_some()

@@ -58,9 +58,7 @@ use planted::Bug;
 use crate::{
     claims, enforce,
     home::{self, Home},
-    lease,
-    local_data::starts_first,
-    needs,
+    lease, needs,
     pass::{Fill, Key, Pass},
     reconcile::slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
     room,
@@ -395,7 +393,7 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         if (delay || (spares_healthy && standing.healthy)) && !standing.leaves {
             continue;
         }
-        let old = standing.goes.filter(|_| starts_first(pass.store, service) && !standing.leaves);
+        let old = standing.goes.filter(|_| pass.store.starts_first(service) && !standing.leaves);
         if let Some(at) = old.and_then(|old| unready::may_recover_until(pass, service, old)) {
             pass.wake(at, Key::Service(service.id));
             continue;
@@ -403,7 +401,7 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         let is_worth_keeping = standing.healthy
             || (!standing.is_lost && !standing.leaves && standing.goes.is_some_and(is_coming_back));
         let start_first =
-            starts_first(pass.store, service) && is_worth_keeping && !is_alone(service, standing);
+            pass.store.starts_first(service) && is_worth_keeping && !is_alone(service, standing);
         if start_first {
             replace(pass, service, standing, true);
         } else if !standing.healthy {

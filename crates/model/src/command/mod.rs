@@ -28,7 +28,6 @@ use crate::{
     node::{Facts, Incarnation, NodeSpec},
     obstacle::HAS_CHANGED,
     policy::Refusal,
-    restore::RestoreStep,
     sealed::{KeyId, LoginAt, Sealed},
     service::{ImagePin, ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion},
     session::TaskReport,
@@ -623,6 +622,23 @@ impl Command {
     pub fn delete(kind: ObjectKind, name: impl Into<String>) -> Self {
         Self::Delete { kind, name: name.into() }
     }
+}
+
+/// A step of a restore, as the log records it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoreStep {
+    /// A node has proven that the cluster had a newer state.
+    Detected {
+        /// The time of the restore from now on; `decisions` refer to it.
+        at: ClusterTime,
+        /// Stops the releases, jobs and cron runs that the lost history may have finished.
+        decisions: Vec<Decision>,
+    },
+    /// Sets [`credentials_checked`](crate::restore::PendingRestore::credentials_checked).
+    CredentialsChecked,
+    /// An admin has accepted the restored state.
+    Confirmed,
 }
 
 /// What an applied command answers to the client that asked.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use model::{
     cluster::{Cluster, UNKNOWN_HOME},
-    command::{Answer, Rejection},
-    restore::{PendingRestore, RestoreStep},
+    command::{Answer, Rejection, RestoreStep},
+    restore::PendingRestore,
     time::ClusterTime,
     volume::MoveStep,
 };

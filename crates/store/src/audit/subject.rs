@@ -156,7 +156,7 @@ impl Subject {
                 subject(if *approved { "approve" } else { "deny" }, "manager", Object::None, name)
             }
             Command::Restore(step) => {
-                use model::restore::RestoreStep::{Confirmed, CredentialsChecked, Detected};
+                use model::command::RestoreStep::{Confirmed, CredentialsChecked, Detected};
                 match step {
                     Detected { .. } => subject("detect", "restore", Object::None, &""),
                     Confirmed => subject("confirm", "restore", Object::None, &""),

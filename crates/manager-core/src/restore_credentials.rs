@@ -23,7 +23,7 @@ use store::Store;
 const MAX_REMOVED_NODES: usize = 256;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct CredentialList {
+pub(crate) struct CredentialList {
     at: ClusterTime,
     /// Fingerprints of the users and their roles, deploy tokens, deploy bindings and login methods.
     valid: BTreeSet<u64>,
@@ -36,7 +36,7 @@ pub(super) struct CredentialList {
 }
 
 impl CredentialList {
-    pub(super) fn of(store: &Store) -> Self {
+    pub(crate) fn of(store: &Store) -> Self {
         let valid = local_users(store)
             .flat_map(user_fingerprints)
             .chain(store.deploy_tokens().iter().map(token_fingerprint))
@@ -55,14 +55,14 @@ impl CredentialList {
         }
     }
 
-    pub(super) fn has_same_entries(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_entries(&self, other: &Self) -> bool {
         (&self.valid, &self.removed_nodes, &self.blocked_logins, self.init_revoked)
             == (&other.valid, &other.removed_nodes, &other.blocked_logins, other.init_revoked)
     }
 
     /// Commands that revoke what `store` accepts although it was invalid when this list was made.
     /// Empty if `store` descends from the list's state. A user who lost a role is disabled too.
-    pub(super) fn revocations(&self, store: &Store) -> Vec<Command> {
+    pub(crate) fn revocations(&self, store: &Store) -> Vec<Command> {
         let is_revoked = |changed: ClusterTime, print: u64| changed < self.at && !self.valid.contains(&print);
         let users = local_users(store)
             .filter(|user| user_fingerprints(user).any(|print| is_revoked(user.changed, print)))
@@ -84,7 +84,7 @@ impl CredentialList {
     }
 
     /// Commands that disable the directory users who were disabled when this list was made.
-    pub(super) fn login_blocks(&self, store: &Store, mut next_id: impl FnMut() -> u64) -> Vec<Command> {
+    pub(crate) fn login_blocks(&self, store: &Store, mut next_id: impl FnMut() -> u64) -> Vec<Command> {
         let block = |(method, name): &(String, String)| {
             store.login_method(method)?;
             match store.users().iter().find(|user| user.spec.name == *name) {
@@ -101,14 +101,14 @@ impl CredentialList {
 }
 
 /// Whether the state accepts a credential that the lost history may have revoked.
-pub(super) fn has_any(store: &Store) -> bool {
+pub(crate) fn has_any(store: &Store) -> bool {
     local_users(store).next().is_some()
         || !(store.deploy_tokens().is_empty()
             && store.bindings().is_empty()
             && store.login_methods().is_empty())
 }
 
-pub(super) fn unchecked_message() -> String {
+pub(crate) fn unchecked_message() -> String {
     format!(
         "no node has reported yet which users and tokens were revoked after the restored state. Wait for a \
          node, or remove the revoked ones yourself (orchctl user ls, deploy-token ls, deploy-binding ls, \

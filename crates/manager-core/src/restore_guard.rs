@@ -4,32 +4,32 @@
 //! VM snapshot that was copied back, which only the nodes can reveal ([`checkpoint`]). From then on
 //! the restore is *pending*: the leader accepts sessions and reports, but decides nothing, renews no
 //! lease, and sends no assignments or routes, so every node continues with what it has. The status
-//! lists what confirming would change ([`differences`]), and credentials that were revoked in the
-//! lost history are revoked again ([`credentials`]). One request of an admin ends this.
+//! lists what confirming would change (`restore_differences`), and credentials that were revoked in the
+//! lost history are revoked again ([`restore_credentials`]). One request of an admin ends this.
 //!
 //! The whole cluster stops, not only the nodes that differ: any other node would otherwise start
 //! the old release of a replica that a differing node still runs.
 
-mod checkpoint;
-mod credentials;
-mod differences;
-
 use std::collections::BTreeMap;
 
 use model::{
-    command::Command,
+    command::{Command, RestoreStep},
     id::NodeId,
     identity::Identity,
     request::{ApiError, ErrorCode, Request},
-    restore::{CONFIRM_COMMAND, Checkpoint, PendingRestore, RestoreStep},
+    restore::{CONFIRM_COMMAND, Checkpoint, PendingRestore},
 };
 
-pub(crate) use checkpoint::Sent as SentCheckpoint;
-use checkpoint::{Issuer, Position};
-use credentials::CredentialList;
-use differences::NodeReport;
-
-use crate::{Manager, access::decide, proposal::Purpose, recover::under_way, session::Hello};
+use crate::{
+    Manager,
+    access::decide,
+    checkpoint::{self, Issuer, Position},
+    proposal::Purpose,
+    recover::under_way,
+    restore_credentials::{self, CredentialList},
+    restore_differences::NodeReport,
+    session::Hello,
+};
 
 /// What the leader remembers about checkpoints and a pending restore.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(crate) struct RestoreGuard {
     /// A node has proven a newer state, and the log does not record that yet.
     is_detected: bool,
     /// What the nodes ran when they connected during a pending restore.
-    reports: BTreeMap<NodeId, NodeReport>,
+    pub(crate) reports: BTreeMap<NodeId, NodeReport>,
     /// The first decisions after the confirmation are not applied yet. Assignments wait for them,
     /// so that a service that the admin has removed or scaled to 0 meanwhile never starts.
     pub(crate) is_resuming: bool,
@@ -50,7 +50,7 @@ impl Manager {
         self.pending_restore().is_some() || self.lead.as_ref().is_some_and(|lead| lead.restore.is_detected)
     }
 
-    fn pending_restore(&self) -> Option<PendingRestore> {
+    pub(crate) fn pending_restore(&self) -> Option<PendingRestore> {
         self.store.cluster()?.pending_restore
     }
 
@@ -137,8 +137,8 @@ impl Manager {
         };
         // A user cannot vouch for credentials that may include their own.
         let is_vouched_for = keep_credentials && matches!(caller, Identity::Operator { .. });
-        if !pending.credentials_checked && !is_vouched_for && credentials::has_any(&self.store) {
-            return conflict(credentials::unchecked_message());
+        if !pending.credentials_checked && !is_vouched_for && restore_credentials::has_any(&self.store) {
+            return conflict(restore_credentials::unchecked_message());
         }
         Ok(Command::Restore(RestoreStep::Confirmed))
     }

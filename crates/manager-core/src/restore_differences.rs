@@ -12,20 +12,19 @@ use model::{
 };
 use store::Store;
 
-use super::credentials;
-use crate::{Manager, session::Hello};
+use crate::{Manager, restore_credentials, session::Hello};
 
 /// Differences that the status lists; the others are counted.
 const MAX_LISTED: usize = 200;
 
 /// What a node ran when it connected.
-pub(super) struct NodeReport {
+pub(crate) struct NodeReport {
     hostname: String,
     tasks: Vec<RunningTask>,
 }
 
 impl NodeReport {
-    pub(super) fn of(hello: &Hello) -> Self {
+    pub(crate) fn of(hello: &Hello) -> Self {
         Self { hostname: hello.facts.hostname.clone(), tasks: hello.running.clone() }
     }
 
@@ -89,8 +88,10 @@ impl Manager {
         let restored = self.pending_restore().and_then(|_| store.cluster()?.restored);
         let since = restored.unwrap_or_else(|| self.cluster_time());
         let mut lines = Vec::new();
-        if self.pending_restore().is_some_and(|it| !it.credentials_checked) && credentials::has_any(store) {
-            lines.push(credentials::unchecked_message());
+        if self.pending_restore().is_some_and(|it| !it.credentials_checked)
+            && restore_credentials::has_any(store)
+        {
+            lines.push(restore_credentials::unchecked_message());
         }
         let disabled = store.users().iter().filter(|user| user.disabled && user.changed > since);
         lines.extend(disabled.map(|user| {

@@ -9,14 +9,13 @@ use proto::codec::{decode, encode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use store::Store;
 
-use super::credentials::CredentialList;
-use crate::{Manager, session::State};
+use crate::{Manager, restore_credentials::CredentialList, session::State};
 
 /// The newest event of a state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Position {
+pub(crate) struct Position {
     /// The state's last restore.
-    pub(super) restored: Option<ClusterTime>,
+    pub(crate) restored: Option<ClusterTime>,
     revision: Revision,
     at: ClusterTime,
 }
@@ -29,7 +28,7 @@ impl Position {
 
     /// Whether `store` does not descend from the state of this position, and records no restore that
     /// explains it.
-    pub(super) fn is_lost(&self, store: &Store) -> bool {
+    pub(crate) fn is_lost(&self, store: &Store) -> bool {
         let restored = store.cluster().and_then(|cluster| cluster.restored);
         self.restored > restored
             || (self.restored == restored && !store.may_have_had_event(self.revision, self.at))
@@ -117,7 +116,7 @@ impl Manager {
 
     /// Derived from the CA's key and not from a data key, which the lost history may have rotated.
     /// After a CA rotation nodes do not connect to older managers at all.
-    pub(super) fn checkpoint_key(&self) -> Option<Clear> {
+    pub(crate) fn checkpoint_key(&self) -> Option<Clear> {
         self.authority_key().ok().map(|key| seal::derived(key.reveal(), "node checkpoints"))
     }
 }
@@ -126,6 +125,6 @@ fn sign(key: &Clear, value: &impl Serialize) -> Bytes {
     seal::signed::sign(key.reveal(), &encode(value)).into()
 }
 
-pub(super) fn open<T: DeserializeOwned>(key: &Clear, signed: &[u8]) -> Option<T> {
+pub(crate) fn open<T: DeserializeOwned>(key: &Clear, signed: &[u8]) -> Option<T> {
     decode(seal::signed::verify(key.reveal(), signed)?).ok()
 }
