@@ -90,7 +90,7 @@ async function look() {
     }
     state.lost = null;
   } catch (error) {
-    if (error.status === 401) await recheck().catch(() => (state.lost ??= now()));
+    if (error.status === 401) await arrive(error).catch(() => (state.lost ??= now()));
     else if (error.status) state.page = { refusal: error.message };
     else state.lost ??= now();
   }
@@ -150,22 +150,10 @@ function bar() {
 
 const may = (verb) => state.me.rights.some((right) => right.verb === verb && right.extent === "all");
 
-/// Who we are, or how we may become somebody.
-async function arrive() {
+/// Who we are, or how we may become somebody. `refusal`: the 401 that has ended a login.
+async function arrive(refusal) {
   dismiss();
-  await identify();
-}
-
-let rechecking = null;
-
-/// After a 401. Requests and streams are refused together, and only the first check learns why.
-function recheck() {
-  if (!rechecking && state.me?.identity) dismiss();
-  return (rechecking ??= identify().finally(() => (rechecking = null)));
-}
-
-async function identify() {
-  if (state.me?.identity) say("Your login has ended.");
+  if (state.me?.identity) say(refusal ? `Your login has ended: ${refusal.message}` : "Your login has ended.");
   state.me = await ask("GET", "/v1/session").catch((error) => {
     if (error.status !== 401) throw error;
     // Such as a user who was disabled: without the key we are nobody.
@@ -216,7 +204,7 @@ async function listen() {
       }
     } catch (error) {
       // The next look says whether the manager answers, but an open overview needs no login.
-      if (error.status === 401) await recheck().catch(() => null);
+      if (error.status === 401) await arrive(error).catch(() => null);
     }
     clearTimeout(alarm);
     if (end.signal.aborted) return;
