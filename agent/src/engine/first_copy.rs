@@ -122,7 +122,7 @@ impl Engine {
         Ok(Some(Filling { volume, marker, _lock: lock }))
     }
 
-    /// The files are kept, because somebody may have added to them since the interruption.
+    /// The files are kept, because a user may have added files since the interruption.
     async fn set_partial_copy_aside(&self, volume: &str, files: &Path) -> Result<(), String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let aside = former_of(volume, now.as_secs());
@@ -186,7 +186,7 @@ fn local_volumes(request: &ContainerRequest) -> Vec<&str> {
     names
 }
 
-/// Whether somebody has used a volume after the copy must have ended: its files are theirs then.
+/// Whether a directory changed after `time`, when the copy must have ended. It then holds user data.
 fn has_changed_since(directory: &Path, time: SystemTime) -> bool {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.metadata());
     let mut all = entries.chain([directory.metadata()]).flatten();

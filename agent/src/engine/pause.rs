@@ -80,7 +80,7 @@ impl Paused {
 }
 
 impl Engine {
-    /// The running containers that mount a volume writable. Those that somebody else has paused are
+    /// The running containers that mount a volume writable. Containers that are already paused are
     /// left out, so that they stay paused.
     ///
     /// # Errors

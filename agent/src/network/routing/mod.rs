@@ -282,7 +282,7 @@ impl Bridge {
         self.delete_route(kernel, TABLE).await
     }
 
-    /// With `src_valid_mark`, a strict `rp_filter` finds the way back to a container by its [`MARK`].
+    /// With `src_valid_mark`, a strict `rp_filter` finds the return route to a container by its [`MARK`].
     async fn set_group(&self, kernel: &Kernel, group: u32) -> Result<(), String> {
         let settings =
             AfSpecInet::DevConfRequest(vec![InetDevConfRequest::SrcVmark((group == GROUP).into())]);

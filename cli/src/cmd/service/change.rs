@@ -181,7 +181,7 @@ pub async fn rollback(
     scale::finish(session, &client, vec![target], index, flags).await
 }
 
-/// Warns if the way back from `left`, to its previous declaration or to a release, has kept
+/// Warns if a rollback from `left`, to its previous spec or to a release, has kept
 /// ports that the older replicas or their clients may not know.
 pub fn warn_of_way_back(left: &Service, to: Option<TemplateVersion>, now: &Service) {
     let earlier = to.map_or(left.previous.as_ref(), |to| Some(&left.release(to)?.spec));
