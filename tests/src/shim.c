@@ -1,4 +1,4 @@
-// Between a daemon and the kernel: fsync that fails or does not return, a wall clock that is wrong,
+// Between a daemon and the kernel: fsync that fails or does not return, slow reads, a wall clock that is wrong,
 // and a thread that stands still right after it has accepted a connection, as a mapped file says.
 // Preloaded; the file is named by ORCH_SHIM. The monotonic clocks have an offset of their own, so that a test can skip a timeout.
 #define _GNU_SOURCE
@@ -20,6 +20,7 @@ struct orders {
     // 1: it does not return a TCP connection before this changes.
     int64_t accept;
     int64_t monotonic_offset_s;
+    int64_t large_read_delay_ms;
 };
 
 static const volatile struct orders none;
@@ -43,6 +44,11 @@ static bool refused() {
 int fsync(int file) { return refused() ? -1 : (int)syscall(SYS_fsync, file); }
 
 int fdatasync(int file) { return refused() ? -1 : (int)syscall(SYS_fdatasync, file); }
+
+ssize_t pread64(int file, void *buffer, size_t length, off64_t offset) {
+    if (length >= 128 << 10 && orders->large_read_delay_ms) usleep(1000 * orders->large_read_delay_ms);
+    return syscall(SYS_pread64, file, buffer, length, offset);
+}
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int done = (int)syscall(SYS_clock_gettime, clock, now);

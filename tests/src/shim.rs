@@ -1,5 +1,5 @@
-//! A preloaded library between a daemon and the kernel: a sync that fails or hangs, a wall clock
-//! that jumps, an accept that hangs, switched from here.
+//! A preloaded library between a daemon and the kernel: a sync that fails or hangs, slow reads,
+//! a wall clock that jumps, an accept that hangs, switched from here.
 //!
 //! Rejected: error-injecting block devices (device mapper is missing on most runners) and setting the machine's clock.
 
@@ -15,10 +15,11 @@ use crate::command::run;
 
 const SOURCE: &str = include_str!("shim.c");
 /// The size of `struct orders` in `shim.c`; the offsets of its fields follow.
-const ORDERS: u64 = 32;
+const ORDERS: u64 = 40;
 const SYNC_AT: u64 = 8;
 const ACCEPT_AT: u64 = 16;
 const MONOTONIC_AT: u64 = 24;
+const READ_DELAY_AT: u64 = 32;
 
 /// One daemon's shim.
 #[derive(Debug)]
@@ -77,6 +78,14 @@ impl Shim {
     /// The file is gone.
     pub fn skip_time(&self, ahead: Duration) -> Result<()> {
         Ok(self.file.write_all_at(&ahead.as_secs().to_ne_bytes(), MONOTONIC_AT)?)
+    }
+
+    /// Delays each read of 128 KiB or more from a file, as a slow disk does.
+    ///
+    /// # Errors
+    /// The file is gone.
+    pub fn delay_large_reads(&self, delay: Duration) -> Result<()> {
+        Ok(self.file.write_all_at(&i64::try_from(delay.as_millis())?.to_ne_bytes(), READ_DELAY_AT)?)
     }
 
     /// Makes every sync fail, or succeed again.

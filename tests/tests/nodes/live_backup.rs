@@ -1,12 +1,14 @@
 //! Backups of files that a program is writing, and a manager whose directory is copied back.
 
 use std::process::Command;
+use std::time::Duration;
 
 use tests::cluster::{Cluster, Plan};
 use tests::command::run;
 use tests::image::MIMIC_1;
 use tests::require::{LAB, Need, can_run};
 use tests::shell::{SHELL, shell_archive};
+use tests::shim::Shim;
 use tests::wait;
 
 use super::{PATIENCE, Site};
@@ -41,10 +43,15 @@ fn snapshot_of_live_files_is_a_state_that_existed_and_the_writer_stays_ready() {
 
 #[test]
 fn writer_is_resumed_when_the_pause_is_too_short_and_when_the_agent_is_killed() {
-    // Holes cost the writer nothing, and every pass has to compare all of a changed file.
-    let writer = "cd /data; truncate -s 3G table; while :; do echo 1<> table; echo >> z; done";
+    let writer = "cd /data; truncate -s 256K table; while :; do echo 1<> table; echo >> z; sleep 0.1; done";
     let Some((site, _directory)) = with_writer("a pause that is too short", writer) else { return };
     let (ctl, agent) = (site.cluster.ctl(), site.node().agent());
+    // Every pass reads the changed table, which takes longer than a pause may last.
+    agent.set_shim(Shim::create(site.cluster.dir(), "agent").expect("a shim"));
+    agent.shim().expect("set").delay_large_reads(Duration::from_millis(2_100)).expect("ordered");
+    agent.stop().and_then(|_| agent.start()).expect("restarted");
+    wait::until_true("the agent", PATIENCE, || ctl.say(&["volume", "snapshots", "rows"]).code == 0)
+        .expect("back");
     let before = site.running("db");
     let failed = ctl.say(&["volume", "backup", "rows"]);
     assert!(failed.code != 0 && failed.err.contains("--hook") && failed.err.contains("2 s"), "{failed:?}");
