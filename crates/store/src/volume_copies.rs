@@ -43,14 +43,22 @@ impl Store {
         self.nodes().filter(move |node| node.facts.volumes.contains(volume)).map(|node| node.id)
     }
 
-    /// Whether a node's copy may hold data that a service needs, unlike an old copy or a cache.
+    /// Whether a node's copy may hold data that a service needs. A copy is old only beside a declared
+    /// home, or beside the single copy that all present writers use: the tasks of a removed service,
+    /// or of one with a copy on each node, do not tell of every copy that it has written.
     pub fn is_current_copy(&self, volume: &str, node: NodeId) -> bool {
         let Some(spec) = self.data_volume(volume) else { return false };
-        if self.users_on(volume, node).any(|(_, task)| matches!(task.slot, Slot::Node(_))) {
+        let users = || self.services_with(volume).filter(|it| keeps_data_in(&it.spec, volume));
+        if users().any(|service| service.spec.mode == Mode::Global) {
             return true;
         }
         if let Some(home) = self.declared_home(volume) {
             return home == node;
+        }
+        let writers = || users().filter(|it| it.spec.template.container.writes_volume(volume));
+        let has_one_copy = |it: &Service| !it.removing && it.spec.template.placement.max_per_node != 1;
+        if writers().next().is_none() || !writers().all(has_one_copy) {
+            return true;
         }
         let written = self.last_written_on(volume);
         let may_write = |(service, task): (&Service, &Task)| {

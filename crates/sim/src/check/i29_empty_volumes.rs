@@ -35,7 +35,12 @@ impl World {
     /// A confirmation gives up the data that is gone by then; of a global service only that of its node.
     pub(super) fn follow_confirmations(&mut self, before: &Store, store: &Store) {
         for volume in PRUNED {
-            let is_new = |node: &_| before.copy_state(volume, *node) != Some(CopyState::Confirmed);
+            // To confirm a node once more only abandons the copies that were lost since.
+            let abandons = store.copy_states(volume).any(|(node, state)| {
+                state == CopyState::Abandoned && before.copy_state(volume, node) != Some(state)
+            });
+            let is_new =
+                |node: &_| abandons || before.copy_state(volume, *node) != Some(CopyState::Confirmed);
             for confirmed in store.confirmed_nodes(volume).filter(is_new) {
                 self.checks.count("fresh starts confirmed");
                 let nodes = &self.nodes;

@@ -4,6 +4,7 @@
 use model::{
     freeze::Freeze,
     id::NodeId,
+    node::Availability,
     service::{FailureAction, Mode, Promotion, ReleaseResult, RolloutState, Service, Share, Slot},
     task::{Task, TaskState},
     time::ClusterTime,
@@ -112,7 +113,12 @@ fn too_early(before: &Store, store: &Store, service: &Service) -> Option<String>
     if service.spec.mode == Mode::Global && rollout.holding()?.promotion == Promotion::Manual {
         // While it is paused, a node that had a canary gets that again.
         let is_placed = |task: &&Task| is_canary(task) && task.node.is_some();
-        let all = store.replicas_of_service(service.id).filter(is_placed).count();
+        // Another node's canary takes the place of one that a drain is about to stop.
+        let is_drained = |task: &Task| {
+            let node = task.node.and_then(|id| store.node(id));
+            node.is_some_and(|node| node.spec.availability == Availability::Drain)
+        };
+        let all = store.replicas_of_service(service.id).filter(|it| is_placed(it) && !is_drained(it)).count();
         let is_new =
             |task: &Task| is_placed(&task) && before.task(task.id).is_none_or(|old| old.node.is_none());
         let is_rolling = service.is_rolling() && before.service(service.id)?.is_rolling();
