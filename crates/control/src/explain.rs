@@ -146,7 +146,10 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     if service.removing {
         let tasks =
             store.tasks_of_service(service.id).filter(|task| !task.observed.state.is_terminal()).count();
-        let why = format!("{}: {tasks} tasks have not ended yet", Waiting::IS_REMOVED);
+        let writer =
+            store.tasks_of_service(service.id).find_map(|it| sole_writer::delays_removal(store, service, it));
+        let cause = writer.unwrap_or_else(|| format!("{tasks} tasks have not ended yet"));
+        let why = format!("{}: {cause}", Waiting::IS_REMOVED);
         list.push(Waiting::new(format!("{kind} {name}"), why, service.updated));
         return list;
     }

@@ -19,6 +19,7 @@ use crate::{
     pass::{Key, Pass},
     plan::MAX_DECISIONS,
     reconcile::slot::{SlotTasks, is_left_behind, node_of},
+    sole_writer,
 };
 
 /// Ended tasks kept per slot: enough to see why a slot moved, bounded under a crash loop.
@@ -84,6 +85,8 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
             pass.wake(until, Key::Service(service.id));
         } else if task.observed.state.is_terminal() {
             pass.reap(task);
+        } else if sole_writer::delays_removal(pass.store, service, task).is_some() {
+            // The node's return or removal ends the task.
         } else if node_of(pass.store, task).is_none_or(|node| node.state == NodeState::Down) {
             // Nobody answers for it; on its return the node's agent removes what it is not assigned.
             pass.lose(task, "the service was removed while its node was down");

@@ -1,7 +1,8 @@
 //! Keeps a second writer away from data at run time, where the spec alone cannot be refused.
 //!
 //! - A single replica on shared storage is not replaced while its node is down, because its
-//!   container may still write. A [lease](crate::lease) bounds that time instead.
+//!   container may still write. A [lease](crate::lease) bounds that time instead. The removal of
+//!   such a service waits too, so that no new service of its name starts beside that container.
 //! - A pre-deploy hook that writes to a replica's data runs alone: the replica stops once the
 //!   hook's container exists, and its slot stays empty until the hook's result is recorded.
 //! - Jobs that write to one volume take turns.
@@ -9,6 +10,7 @@
 use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::NodeId,
+    node::NodeState,
     service::{Rollout, Service, Slot, TaskTemplate},
     storage::{SlotData, Storage},
     task::{Task, TaskState},
@@ -83,10 +85,7 @@ fn lost_writer(store: &Store, service: &Service, (began, now): (ClusterTime, Clu
         let node = node_name(store, task.node?);
         if !lease::has_one(service, task) {
             let why = match is_on_lost_node(store, task) {
-                true => format!(
-                    "waits for node {node}, whose container may still write to {storage}; if the node is \
-                     off: orchctl node rm {node}. A service with --lease fails over by itself"
-                ),
+                true => format!("{}. A service with --lease fails over by itself", waits_for(&node, storage)),
                 false => format!("waits until the container on node {node} has stopped writing to {storage}"),
             };
             return Some(Held { until: None, why });
@@ -99,6 +98,30 @@ fn lost_writer(store: &Store, service: &Service, (began, now): (ClusterTime, Clu
             why: format!("waits until the hook's lease on node {node} has ended"),
         })
     })
+}
+
+fn waits_for(node: &str, storage: &str) -> String {
+    format!(
+        "waits for node {node}, whose container may still write to {storage}; if the node is off: orchctl node \
+         rm {node}"
+    )
+}
+
+/// Why a removed service keeps a task, and with it its name, although the task's node is down.
+pub(crate) fn delays_removal(store: &Store, service: &Service, task: &Task) -> Option<String> {
+    let node = store.node(task.node?).filter(|node| node.state == NodeState::Down)?;
+    let is_sole_writer = service.spec.is_single_replica()
+        && !service.spec.order().start_first
+        && !lease::has_one(service, task)
+        && !planted::is(Bug::SharedWriterReplaced);
+    let container = &service.template_of(task.template)?.container;
+    // Until the task's first report, any of its directories may be on a network file system.
+    let unreported = || {
+        let mut exclusive = container.mounts.iter().filter(|mount| !mount.shared);
+        exclusive.find_map(Mount::writable_path).filter(|_| task.observed.storage.is_none())
+    };
+    let storage = container.shared_storage(task.storage()).or_else(unreported)?;
+    (is_sole_writer && task.may_have_container()).then(|| waits_for(&node.facts.hostname, storage))
 }
 
 /// The shared storage that a task writes to. Before the task's first report, its predecessor tells.

@@ -15,16 +15,11 @@ impl World {
         let is_member = |number: usize| {
             self.checks.frontier().is_some_and(|store| store.node(self.nodes[number].node).is_some())
         };
-        // The removal of a service gives up its container on a lost node.
-        let is_kept = |container: &Container| {
-            let task = container.labels.and_then(|labels| self.checks.frontier()?.task(labels.task));
-            task.is_some_and(|task| !task.observed.state.is_terminal())
-        };
         let shares = |number: usize, other: &Container| {
             let is_same_data = match place {
                 Place::Directory => number == node,
                 Place::ImageVolume => number == node && other.storage.volumes == own.storage.volumes,
-                Place::Network => is_member(number) && is_member(node) && is_kept(other) && is_kept(own),
+                Place::Network => is_member(number) && is_member(node),
             };
             (number, &other.id) != (node, &own.id) && Place::of(&other.spec).is_some() && is_same_data
         };
