@@ -62,32 +62,39 @@ SQL
         --init-file=/tmp/init.sql --skip-name-resolve --skip-slave-start --log-basename=db "$@"
 }
 
-# The id, or column $2, of the primary's sessions whose state is like $1.
-sessions() { primary -e "SELECT ${2:-id} FROM information_schema.processlist WHERE state LIKE '$1'"; }
+# The id, or column $2, of the primary's sessions for which the condition $1 holds.
+sessions() { primary -e "SELECT ${2:-id} FROM information_schema.processlist WHERE $1"; }
+awaits_secondary="state LIKE 'Waiting for semi-sync ACK%'"
+# A change of accounts holds the lock of the grant tables, and that wait has no state of its own.
+awaits_lock="state LIKE 'Waiting for table%lock' OR (state = 'checking permissions' AND time > 1)"
+
+# Ends with 143, as after a signal, if a table cannot be read in a transaction.
+dump_without_locks() {
+    others=$(primary -e "SET lock_wait_timeout = 1; SELECT count(*) FROM information_schema.tables
+        WHERE engine <> 'InnoDB'
+        AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')")
+    [ "$others" = 0 ] || exit 143
+    dump "$@" --single-transaction
+}
 
 # Dumps the primary to /data/dump.part. Meanwhile its writes wait for a secondary, and all but plain
 # ones of InnoDB keep locks for which the dump would wait in turn.
 copy() {
     set -- --host=primary --all-databases --master-data --gtid --flush-privileges
-    others=$(primary -e "SET lock_wait_timeout = 1; SELECT count(*) FROM information_schema.tables
-        WHERE engine <> 'InnoDB'
-        AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')")
-    if [ "$others" = 0 ]; then
-        dump "$@" --single-transaction >/data/dump.part &
-        while kill -0 $! 2>/dev/null; do
-            [ -z "$(sessions 'Waiting for table%lock')" ] || kill $! || :
-            sleep 0.5
-        done
-        wait $! && return || code=$?
-        # Ended by the signal above. For any other failure no client is to lose its session.
-        [ "$code" = 143 ] || return "$code"
-    fi
+    dump_without_locks "$@" >/data/dump.part &
+    while kill -0 $! 2>/dev/null; do
+        [ -z "$(sessions "$awaits_lock")" ] || kill $! || :
+        sleep 0.5
+    done
+    wait $! && return || code=$?
+    # For any other failure no client is to lose its session.
+    [ "$code" = 143 ] || return "$code"
     echo "the primary is locked for the copy; writes that wait already end with an error" >&2
     # KILL releases commits that the secondary lacks, so it must not take over any more.
     rm -f /tmp/caught-up
     dump "$@" --lock-all-tables >/data/dump.part &
     while kill -0 $! 2>/dev/null; do
-        for id in $(sessions 'Waiting for semi-sync ACK%'); do primary -e "KILL $id" || :; done
+        for id in $(sessions "$awaits_secondary"); do primary -e "KILL $id" || :; done
         sleep 0.5
     done
     wait $!
@@ -144,7 +151,7 @@ release_received_commits() {
     waiting=
     while sleep 2; do
         previous=$waiting
-        waiting=$(sessions 'Waiting for semi-sync ACK%' query_id 2>/dev/null) || continue
+        waiting=$(sessions "$awaits_secondary" query_id 2>/dev/null) || continue
         [ -n "$waiting" ] && [ "$waiting" = "$previous" ] && is_following || continue
         written=$(primary -e 'SELECT @@gtid_binlog_pos') && has_applied "$written" || continue
         for query in $waiting; do primary -e "KILL QUERY ID $query" || :; done

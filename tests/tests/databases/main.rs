@@ -35,8 +35,20 @@ macro_rules! scenarios {
     };
 }
 
-scenarios!(mariadb_10_11, MARIADB_10_11, commits_return_after_lost_acknowledgements, copy_ends_waiting_ddl);
-scenarios!(mariadb_11_8, MARIADB_11_8, commits_return_after_lost_acknowledgements, copy_ends_waiting_ddl);
+scenarios!(
+    mariadb_10_11,
+    MARIADB_10_11,
+    commits_return_after_lost_acknowledgements,
+    copy_ends_waiting_ddl,
+    copy_ends_waiting_change_of_accounts
+);
+scenarios!(
+    mariadb_11_8,
+    MARIADB_11_8,
+    commits_return_after_lost_acknowledgements,
+    copy_ends_waiting_ddl,
+    copy_ends_waiting_change_of_accounts
+);
 scenarios!(postgres_15, POSTGRES_15);
 scenarios!(postgres_18, POSTGRES_18);
 
@@ -182,4 +194,13 @@ fn insert(primary: &Server<'_>, number: usize) -> Process {
 
 fn assert_succeeds(client: &Process) {
     assert!(client.wait_exit(PATIENCE).unwrap().success(), "{}", client.log_text());
+}
+
+fn copy_ends_waiting_change_of_accounts(pair: &Pair) {
+    let primary = pair.start_primary().ready();
+    let create = primary.spawn_sql("create", "CREATE USER reader");
+    primary.waiting_commits(1);
+    let _secondary = pair.start_secondary().ready();
+    create.wait_exit(PATIENCE).unwrap();
+    primary.sql("DROP USER reader");
 }
