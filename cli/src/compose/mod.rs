@@ -377,6 +377,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     }
     links.iter().for_each(|link| name_as(link, &mut specs));
     share_volumes(&mut specs, &crons, &known.stack, notes);
+    specs.iter_mut().for_each(|spec| volume::require_external(spec, &known));
     note_needs_without_replicas(&specs, &known.stack, notes);
     let files =
         files.into_iter().filter_map(|file| file.map_err(|file| file.note(&specs, notes)).ok()).collect();

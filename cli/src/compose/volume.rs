@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use declaration::swarm;
-use model::container::{Mount, MountSource, Tmpfs};
+use model::{
+    container::{Mount, MountSource, Tmpfs},
+    service::{Mode, ServiceSpec},
+};
 use serde_json::Value;
 
 use super::{
@@ -31,6 +34,15 @@ pub(super) fn declared(name: &str, mut section: Section<'_>, known: &mut Known) 
     let (source, is_read_only) = MountSource::of_driver(name, driver, options);
     section.finish();
     (source, is_read_only)
+}
+
+/// Lists the external volumes of a service that has a copy on each of its nodes. Any other service
+/// runs where the volume is, and the deployment checks that it is somewhere.
+pub(super) fn require_external(spec: &mut ServiceSpec, known: &Known) {
+    if spec.mode == Mode::Global || spec.template.placement.max_per_node == 1 {
+        let external = spec.template.container.volumes().filter(|it| known.external_volumes.contains(*it));
+        spec.external_volumes = external.map(str::to_owned).collect();
+    }
 }
 
 /// What a service mounts, by one entry of `volumes`.

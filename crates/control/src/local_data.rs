@@ -96,13 +96,12 @@ pub(crate) fn pin(store: &Store, service: &Service, template: &TaskTemplate, slo
                 (earlier.node?, data.filter(|data| matches!(data, LocalData::Directory(_)))?)
             }
         },
-        None => {
-            let former = store.cluster()?.former_home(&service.spec.name)?;
+        None => store.cluster()?.former_homes_of(&service.spec).find_map(|former| {
             // Constraints that exclude the node say that the new service is meant for another one.
             let is_meant = store.node(former.node).is_none_or(|node| template.placement.admits(node));
             let directory = former.directories.iter().find(|path| template.container.uses_directory(path));
-            (former.node, LocalData::Directory(directory.filter(|_| is_meant)?.clone()))
-        }
+            Some((former.node, LocalData::Directory(directory.filter(|_| is_meant)?.clone())))
+        })?,
     };
     Some(Pin { node, data, service: service.spec.name.clone() })
 }

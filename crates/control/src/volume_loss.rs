@@ -49,8 +49,11 @@ pub fn required_volumes(store: &Store, task: &Task) -> Vec<String> {
     };
     let is_required = |volume: &&str| {
         node.facts.volumes.contains(*volume)
-            || (store.copy_state(volume, node.id) == Some(CopyState::Lost)
-                && loss(store, service, task.slot, volume, Some(node.id)).is_some())
+            || match store.copy_state(volume, node.id) {
+                Some(CopyState::Lost) => loss(store, service, task.slot, volume, Some(node.id)).is_some(),
+                Some(CopyState::Confirmed) => false,
+                Some(CopyState::Abandoned) | None => service.spec.external_volumes.contains(*volume),
+            }
     };
     let volumes = service.template_of(task.template).into_iter().flat_map(|it| it.container.volumes());
     volumes.filter(is_required).map(str::to_owned).collect()
@@ -68,6 +71,8 @@ enum Loss {
     Copy(NodeId),
     /// The volume had data, and no node has it.
     Everywhere,
+    /// The volume is external, and the task's node does not have it.
+    External,
 }
 
 /// `target`: the node on which the task would start; `None`: any.
@@ -81,6 +86,10 @@ fn loss(store: &Store, service: &Service, slot: Slot, volume: &str, target: Opti
         Some((node, CopyState::Lost)) => return Some(Loss::Copy(node)),
         Some((_, CopyState::Confirmed)) => return None,
         Some((_, CopyState::Abandoned)) | None => {}
+    }
+    let lacks_it = |node| store.node(node).is_some_and(|node| node.facts.lacks_volume(volume));
+    if service.spec.external_volumes.contains(volume) && target.is_none_or(lacks_it) {
+        return Some(Loss::External);
     }
     let spec = &failover::volume(store, volume)?.spec;
     if store.copy_states(volume).next().is_none() {
@@ -129,6 +138,12 @@ fn explain(store: &Store, service: &Service, volume: &str, loss: Loss, target: O
     let has_volume = |node: NodeId| store.nodes_with_volume(volume).any(|other| other == node);
     let (fault, lost_on) = match loss {
         Loss::Everywhere => ("had data, and no node has it".to_owned(), None),
+        Loss::External => match target {
+            Some(node) => {
+                (format!("is external, and does not exist on node {}", node_name(store, node)), None)
+            }
+            None => ("is external, and no node has a copy for this replica".to_owned(), None),
+        },
         Loss::Copy(node) if store.node(node).is_none() => {
             (format!("was on node {node}, which was removed"), None)
         }

@@ -181,6 +181,8 @@ fn tree_of(spec: &ServiceSpec) -> Value {
         fields.entry("needs").or_insert_with(|| Value::Array(Vec::new()));
         fields.entry("aliases").or_insert_with(|| json!({}));
         fields.entry("failover").or_insert(Value::Null);
+        fields.entry("movable").or_insert(false.into());
+        fields.entry("external_volumes").or_insert_with(|| Value::Array(Vec::new()));
     }
     if let Value::Object(container) = &mut tree["template"]["container"] {
         let none = serde_json::to_value(Security::default()).expect("security is plain data");

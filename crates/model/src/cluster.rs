@@ -452,6 +452,19 @@ impl Cluster {
         self.former_homes.iter().find(|home| home.service == service)
     }
 
+    /// Where a service may find directories of its predecessors, the likeliest first: under its own
+    /// name, then under the names that other services of its stack had.
+    pub fn former_homes_of<'a>(
+        &'a self,
+        spec: &'a crate::service::ServiceSpec,
+    ) -> impl Iterator<Item = &'a FormerHome> {
+        let stack = spec.labels.get(crate::stack::NAMESPACE);
+        let is_of_stack = move |home: &&FormerHome| {
+            stack.and_then(|stack| home.service.strip_prefix(stack)).is_some_and(|name| name.starts_with('_'))
+        };
+        self.former_home(&spec.name).into_iter().chain(self.former_homes.iter().rev().filter(is_of_stack))
+    }
+
     /// Whether a grant, a deploy token or a binding is for exactly this name of a service.
     pub fn has_rights_for(&self, name: &str) -> bool {
         let grants = |Policy { spec, .. }: &Policy| {

@@ -29,6 +29,11 @@ pub const UNHASHED_FIELDS: [&str; 3] = ["unfit_since", "failing_since", "engine_
 /// Files of the traffic process that 0.2 kept directly in the agent's directory.
 pub const TRAFFIC_FILES: [&str; 3] = ["mesh.table", "mesh.claims", "access"];
 
+/// The named volume in which 0.3 kept the files of a Compose file's unnamed volume.
+pub fn unnamed_volume(service: &str, target: &str) -> String {
+    format!("{service}{}", target.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-"))
+}
+
 /// Whether a log entry is applied by the rules of 0.2, because the state at that entry lists such a
 /// manager. Those rules record neither former owners nor where a volume was last written.
 pub fn applies_as_0_2<'a>(mut members: impl Iterator<Item = &'a Member>) -> bool {

@@ -1,6 +1,11 @@
 //! Services: what a user declares, and what the cluster keeps about it.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -153,6 +158,10 @@ pub struct ServiceSpec {
     /// its anonymous volumes. A change replaces no task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub movable: bool,
+    /// Named volumes that must exist on a node before a task starts there, as `external` ones of a
+    /// Compose file. A change replaces no task.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub external_volumes: BTreeSet<String>,
 }
 
 impl ServiceSpec {

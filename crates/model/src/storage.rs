@@ -106,7 +106,8 @@ impl SlotData {
     }
 }
 
-/// The node on which a removed service left directories. A new service of that name goes there.
+/// The node on which a removed service left directories. A new service with the same name or
+/// stack that mounts one of them goes there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerHome {
     /// The service's name.

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::json;
 use tests::cluster::containers::Container;
-use tests::cluster::{Cluster, Plan};
+use tests::cluster::{Cluster, Plan, ctl::Said};
 use tests::image::{MIMIC_1, archive_of, mimic_binary};
 use tests::require::{LAB, can_run};
 use tests::wait;
@@ -139,4 +139,44 @@ fn a_replica_with_a_directory_waits_for_its_node_until_it_is_movable() {
     cluster.ctl().ok(&["service", "update", "--detach", "--movable", "db"]).unwrap();
     wait::until_true("a replica on the other node", PATIENCE, || has_it(&(1 - home))).unwrap();
     cluster.node(home).agent().thaw().unwrap();
+}
+
+/// Deploys the stack `s` with one service, which has these further keys.
+fn deploy_one(site: &Site, service: &str, keys: &str, flags: &[&str]) -> Said {
+    let update = "deploy: { update_config: { monitor: 0s } }";
+    let text = format!(
+        "services: {{ {service}: {{ image: '{WITH_VOLUME}', {update}, {keys} }} }}\nvolumes: {{ old: {{}}, new: {{}} }}"
+    );
+    site.cluster.ctl().say_to(&[&["stack", "deploy", "-c", "-"], flags, &["s"]].concat(), &text)
+}
+
+#[test]
+fn a_renamed_service_does_not_start_without_the_data_of_its_former_name() {
+    let Some(site) = Site::start("a renamed service") else { return };
+    load_image(&site.cluster);
+    for (before, after, data) in [
+        ("volumes: ['old:/data']", "volumes: ['new:/data']", "volume s_old"),
+        ("", "", "an anonymous volume"),
+    ] {
+        assert_eq!(deploy_one(&site, "db", before, &[]).code, 0);
+        let refused = deploy_one(&site, "postgres", after, &["--prune"]);
+        assert!(refused.code == 2 && refused.err.contains(data), "{refused:?}");
+        assert_eq!((site.running("s_db").len(), site.ids("s_postgres").len()), (1, 0));
+        site.ok(&["service", "rm", "s_db"]);
+        assert_eq!(deploy_one(&site, "postgres", after, &[]).code, 0);
+        site.ok(&["stack", "rm", "s"]);
+    }
+}
+
+#[test]
+fn a_redeployed_stack_finds_the_unnamed_volume_of_release_0_3() {
+    let Some(site) = Site::start("an unnamed volume of 0.3") else { return };
+    load_image(&site.cluster);
+    site.node().engine().docker(&["volume", "create", "s_db-data"]).unwrap();
+    let is_reported = || site.ok(&["volume", "ls"]).contains("s_db-data");
+    wait::until_true("the node's report", PATIENCE, is_reported).unwrap();
+    for _ in 0..2 {
+        assert_eq!(deploy_one(&site, "db", "volumes: ['/data']", &[]).code, 0);
+        assert_eq!(site.volume_of(&site.only("s_db")), "s_db-data");
+    }
 }

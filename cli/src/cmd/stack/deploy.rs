@@ -73,7 +73,7 @@ pub(super) async fn run(
         // Another deployment or a removal may come between its reading and its writing.
         let is_overtaken =
             |it: &Failure| matches!(it.api, Some(ErrorCode::AlreadyExists | ErrorCode::NotFound));
-        match prepare(&client, stack, now, spread).await {
+        match prepare(&client, stack, now, prune, spread).await {
             Err(failure) if is_overtaken(&failure) && attempt < ATTEMPTS => attempt += 1,
             done => break done?,
         }
@@ -534,12 +534,13 @@ async fn prepare(
     client: &Client,
     stack: &Stack,
     now: u64,
+    prune: bool,
     spread: &mut Vec<String>,
 ) -> Result<(u64, Vec<u64>), Failure> {
     let present = after_removal(client, stack).await?;
     present.keeps_networks(stack)?;
     let mut lacking = Vec::from_iter(present.lacking(stack));
-    lacking.extend(super::external::missing_volumes(client, stack, &present).await?);
+    lacking.extend(super::data::refusals(client, stack, &present, prune).await?);
     if !lacking.is_empty() {
         return Err(Failure::invalid(format!("{}\nnothing was changed", lacking.join("\n"))));
     }

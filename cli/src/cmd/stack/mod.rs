@@ -5,8 +5,8 @@
 //! and `undo` (how it is taken back); `remove` is `stack rm`.
 
 mod admit;
+mod data;
 mod deploy;
-mod external;
 mod former;
 mod migrations;
 mod plan;
@@ -215,7 +215,7 @@ async fn present(client: &Client, stack: &str) -> Result<Present, Failure> {
         rows.iter().filter(|row| !is_settled(row)).map(|row| row.service.spec.name.clone()).collect();
     let services = rows.into_iter().map(|row| row.service).collect();
     let crons = crons(client, stack).await?.into_iter().map(|cron| (*cron.spec).clone()).collect();
-    Ok(Present { services, unsettled, outdated: BTreeSet::new(), networks, items, crons })
+    Ok(Present { services, unsettled, networks, items, crons, ..Present::default() })
 }
 
 fn is_settled(row: &ServiceRow) -> bool {
@@ -312,7 +312,8 @@ async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Fa
         };
         outdated.extend(is_outdated.then(|| name.clone()));
     }
-    Ok(Present { outdated, ..present })
+    let legacy_volumes = data::legacy_volumes(client, stack, &present).await?;
+    Ok(Present { outdated, legacy_volumes, ..present })
 }
 
 async fn diff(session: &Session, stack: &Stack, exit_code: bool, shown: ShowValues) -> Result<Code, Failure> {
@@ -321,7 +322,7 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool, shown: ShowValu
     present.keeps_networks(stack)?;
     // No refusal: a pipeline may make them between this and the deployment.
     present.lacking(stack).into_iter().chain(present.late_labels(stack)).for_each(output::warn);
-    external::missing_volumes(&client, stack, &present).await?.into_iter().for_each(output::warn);
+    data::refusals(&client, stack, &present, true).await?.into_iter().for_each(output::warn);
     present.left_volumes(stack).into_iter().for_each(output::warn);
     let jobs = present.crons.iter().map(|cron| (&cron.name, &cron.job));
     let mut specs = present.services.iter().map(|known| (&known.spec.name, &known.spec)).chain(jobs);

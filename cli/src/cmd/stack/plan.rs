@@ -11,6 +11,7 @@ use model::{
     hash::Fnv,
     item::{FileMount, ItemKind},
     job::JobState,
+    legacy::unnamed_volume,
     network::NetworkSpec,
     request::{ErrorCode, ItemView},
     route::IngressPort,
@@ -42,6 +43,8 @@ pub struct Present {
     pub unsettled: BTreeSet<String>,
     /// The names of those whose tag means another image by now.
     pub outdated: BTreeSet<String>,
+    /// Volumes in which release 0.3 left the data of unnamed volumes of services that are absent.
+    pub legacy_volumes: BTreeSet<String>,
     /// All networks.
     pub networks: Vec<NetworkSpec>,
     /// All secrets and configs.
@@ -415,7 +418,15 @@ impl Plan {
             present.outdated.contains(&spec.name) || (spec.job.is_some() && outdated.any(has_its_image))
         };
         let services = stack.services.iter().map(|spec| sharing_with_left_out(spec, stack, present));
-        let services = services.map(|spec| {
+        let services = services.map(|mut spec| {
+            for mount in
+                spec.template.container.mounts.iter_mut().filter(|it| it.source == Anonymous && !it.cache)
+            {
+                let name = unnamed_volume(&spec.name, &mount.target);
+                if present.legacy_volumes.contains(&name) {
+                    mount.source = Volume(name);
+                }
+            }
             let known = present.service(&spec.name);
             let whole = in_default_network(&spec, known.map(|known| &*known.spec), present);
             let mut plan = service(&whole, known, is_outdated(&spec), own_item, now);
@@ -510,7 +521,8 @@ fn is_left_out(stack: &Stack, cron: &CronSpec) -> bool {
     stack.left_out.iter().any(|name| cron_name(name) == cron.name)
 }
 
-fn surplus(stack: &Stack, present: &Present) -> Surplus {
+/// What the cluster has of a stack and the files do not declare.
+pub(super) fn surplus(stack: &Stack, present: &Present) -> Surplus {
     let services: BTreeSet<&str> = stack.services.iter().map(|spec| spec.name.as_str()).collect();
     let is_ours = |item: &&ItemView| is_of(&stack.name, &item.spec.labels);
     let stays = |item: &ItemView| stack.declared_files.contains(&(item.spec.kind, item.spec.name.clone()));
@@ -559,9 +571,11 @@ fn service<'p>(
     };
     let mut spec = on_top(wanted, &present.spec);
     let mut fields = differences(&present.spec, &spec);
-    // Whether a job may be repeated is no reason to repeat it.
-    let is_retry = |field: &Field| field.path == "job.on_lost" || field.path.starts_with("template.restart.");
-    if present.job.as_ref().is_some_and(|job| job.state != JobState::Failed) && fields.iter().all(is_retry) {
+    // A change of when a job may start, or start again, is no reason to repeat it.
+    let is_guard = |Field { path, .. }: &Field| {
+        ["job.on_lost", "external_volumes"].contains(&path.as_str()) || path.starts_with("template.restart.")
+    };
+    if present.job.as_ref().is_some_and(|job| job.state != JobState::Failed) && fields.iter().all(is_guard) {
         fields.clear();
     }
     if is_outdated {

@@ -254,6 +254,7 @@ fn with_later_changes(before: &ServiceSpec, sent: &ServiceSpec, now: &ServiceSpe
         needs: pick(all.map(|it| &it.needs)).clone(),
         aliases: pick(all.map(|it| &it.aliases)).clone(),
         failover: pick(all.map(|it| &it.failover)).clone(),
+        movable: pick(all.map(|it| it.movable)),
         ..before.clone()
     }
 }

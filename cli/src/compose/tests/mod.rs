@@ -437,6 +437,20 @@ fn a_volume_is_the_one_that_the_file_means() {
 }
 
 #[test]
+fn external_volumes_are_required_on_each_node_that_needs_a_copy() {
+    for (deploy, is_required) in
+        [("mode: global", true), ("replicas: 2, placement: { max_replicas_per_node: 1 }", true), ("", false)]
+    {
+        let text = format!(
+            "services: {{ db: {{ image: 'db:1', volumes: ['data:/d', 'own:/o'], deploy: {{ {deploy} }} }} }}\n\
+             volumes: {{ data: {{ external: true }}, own: }}"
+        );
+        let required = Vec::from_iter(stack_of(&text).unwrap().services.remove(0).external_volumes);
+        assert_eq!(required, Vec::from_iter(is_required.then_some("data")), "{deploy}");
+    }
+}
+
+#[test]
 fn options_of_a_volume_are_read_one_by_one() {
     let mount = |options: &str| {
         let db = "{ image: 'db:1', volumes: ['data:/d'] }";

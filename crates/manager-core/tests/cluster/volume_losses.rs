@@ -114,6 +114,38 @@ fn lost_copy_holds_back_only_its_own_replica() {
 }
 
 #[test]
+fn global_service_misses_a_copy_that_its_last_run_did_not_use() {
+    let (mut world, nodes) = with_nodes(419, 2);
+    let everywhere = ServiceSpec { mode: Mode::Global, ..mounting("db", 1, "data") };
+    create(&mut world, everywhere.clone());
+    nodes.iter().for_each(|node| has(&mut world, *node, &["data"]));
+    remove(&mut world, "db");
+    let mut on_one = everywhere.clone();
+    on_one.template.placement.constraints = vec![format!("node.id=={}", nodes[1]).parse().expect("valid")];
+    create(&mut world, on_one);
+    remove(&mut world, "db");
+    has(&mut world, nodes[0], &[]);
+    create(&mut world, everywhere);
+    assert_eq!(nodes_of(&world, "db"), [nodes[1]].into());
+}
+
+#[test]
+fn external_volume_is_not_created_on_further_nodes() {
+    let mut copies = mounting("db", 2, "data");
+    copies.template.placement.max_per_node = 1;
+    for service in [copies, ServiceSpec { mode: Mode::Global, ..mounting("db", 1, "data") }] {
+        let (mut world, nodes) = with_nodes(418, 2);
+        has(&mut world, nodes[0], &["data"]);
+        create(&mut world, ServiceSpec { external_volumes: ["data".to_owned()].into(), ..service });
+        assert_eq!(nodes_of(&world, "db"), [nodes[0]].into());
+        assert!(why(&world, "db").contains("volume data is external"), "{}", why(&world, "db"));
+        confirm(&mut world, "data", nodes[1]);
+        assert_eq!(nodes_of(&world, "db"), nodes.iter().copied().collect());
+        assert!(world.agents[&nodes[1]].held.values().all(|it| it.required_volumes.is_empty()));
+    }
+}
+
+#[test]
 fn removed_node_s_copy_is_not_given_up_by_redeploying() {
     let (mut world, nodes) = with_nodes(407, 2);
     let mut service = mounting("db", 2, "data");

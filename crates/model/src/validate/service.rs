@@ -33,6 +33,8 @@ pub const MAX_SPEC_BYTES: usize = 64 << 10;
 const MAX_NEEDS: usize = 32;
 /// Other names of a service in one network.
 const MAX_ALIASES: usize = 32;
+/// External volumes of one service.
+const MAX_EXTERNAL_VOLUMES: usize = 64;
 /// Services scaled by one request.
 const MAX_SCALES: usize = 1_000;
 /// A hook that fails more often than this does not succeed by itself.
@@ -72,6 +74,7 @@ pub fn validate_service(spec: &ServiceSpec) -> Vec<Problem> {
             format!("the service is not in network {}", quote(network))
         });
     }
+    problems.at_most(spec.external_volumes.len(), MAX_EXTERNAL_VOLUMES, "external_volumes", "volumes");
     if let Some(policy) = &spec.job {
         job(&mut problems, spec, policy);
     }
