@@ -195,9 +195,11 @@ async fn create_with(
         old.spec.name == name
             || old.spec.ports.iter().any(|old| spec.ports.iter().any(|new| new.clashes(old)))
     };
+    let is_exclusive = spec.template.container.has_exclusive_volume();
+    let advised = |error| spec::writers::with_advice(error, &name, is_exclusive);
     if params.flag("dry-run") {
         // Ours alone: `orchctl import` asks what would differ.
-        caller.ask(Request::Preview(Box::new(Request::CreateService(spec.into())))).await?;
+        caller.ask(Request::Preview(Box::new(Request::CreateService(spec.into())))).await.map_err(advised)?;
         return Ok((StatusCode::OK, Json(json!({ "Warnings": said(warnings) }))));
     }
     wait_out(caller, clashes).await?;
@@ -208,7 +210,7 @@ async fn create_with(
                     format!("name conflicts with an existing object: service {name} already exists");
                 ApiError::new(ErrorCode::AlreadyExists, message)
             }
-            _ => error,
+            _ => advised(error),
         });
     let Outcome::Service { id, .. } = created? else { return Err(unexpected().into()) };
     Ok((StatusCode::CREATED, Json(json!({ "ID": id, "Warnings": said(warnings) }))))
@@ -231,7 +233,7 @@ pub async fn update(
             break;
         }
         let reference = service.id.to_string();
-        let mut avoided = None;
+        let (mut avoided, mut is_exclusive) = (None, false);
         let (request, warnings) = if goes_back {
             // The client sends the present declaration with it.
             if service.previous.is_none() {
@@ -247,7 +249,7 @@ pub async fn update(
         } else {
             let known = known(&caller, Some(&service)).await?;
             let (mut spec, mut warnings) = spec::change(&service.spec, &given, &known)?;
-            avoided = Some(known.taken);
+            (avoided, is_exclusive) = (Some(known.taken), spec.template.container.has_exclusive_volume());
             warnings.extend(unheeded_platforms(&caller, &given, &spec).await);
             warnings.extend(spec::stack::after_orchctl(
                 &service.spec,
@@ -289,7 +291,9 @@ pub async fn update(
                     return Err(error.into());
                 }
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                return Err(spec::writers::with_advice(error, &service.id.to_string(), is_exclusive).into());
+            }
         }
     }
     // Clients know this by its text, with the status that Swarm gives it.
@@ -343,7 +347,14 @@ fn only(found: Result<Response, ApiError>, reference: &str) -> Result<ServiceVie
 async fn known(caller: &Caller, of: Option<&Service>) -> Result<Known, ApiError> {
     let status: ClusterStatus = caller.look(Request::GetStatus).await?.try_into()?;
     let has_own_default = status.settings.default_registry.host().is_some_and(|host| host != HUB);
-    Ok(Known { networks: networks::all(caller).await?, taken: taken(caller, of).await?, has_own_default })
+    let others = others(caller, of).await?;
+    let stack_volumes = others.iter().flat_map(|it| spec::writers::written_in_stack(&it.spec)).collect();
+    Ok(Known {
+        networks: networks::all(caller).await?,
+        taken: ports_of(&others),
+        has_own_default,
+        stack_volumes,
+    })
 }
 
 /// Warns where `Platforms` would have kept a service from a node that it may get here.
@@ -359,16 +370,20 @@ async fn unheeded_platforms(caller: &Caller, given: &Value, declared: &ServiceSp
     ))
 }
 
-/// The ports that other services publish, as the leader has them.
-async fn taken(caller: &Caller, of: Option<&Service>) -> Result<Vec<u16>, ApiError> {
+/// The other services, as the leader has them.
+async fn others(caller: &Caller, of: Option<&Service>) -> Result<Vec<Service>, ApiError> {
     let rows: Vec<ServiceRow> = caller.ask(Request::ListServices).await?.try_into()?;
-    let is_other = |row: &&ServiceRow| !row.service.removing && of.is_none_or(|of| of.id != row.service.id);
-    Ok(rows
-        .iter()
-        .filter(is_other)
-        .flat_map(|row| &row.service.spec.ports)
-        .map(|port| port.published)
-        .collect())
+    let services = rows.into_iter().map(|row| row.service);
+    Ok(services.filter(|it| !it.removing && of.is_none_or(|of| of.id != it.id)).collect())
+}
+
+fn ports_of(services: &[Service]) -> Vec<u16> {
+    services.iter().flat_map(|service| &service.spec.ports).map(|port| port.published).collect()
+}
+
+/// The ports that other services publish.
+async fn taken(caller: &Caller, of: Option<&Service>) -> Result<Vec<u16>, ApiError> {
+    Ok(ports_of(&others(caller, of).await?))
 }
 
 /// A name for a service that nobody named: of its image, and letters that no other has.

@@ -13,11 +13,12 @@ pub mod stack;
 #[cfg(test)]
 mod tests;
 mod wording;
+pub mod writers;
 
 use std::collections::BTreeMap;
 
 use model::{
-    container::{ContainerSpec, Mount},
+    container::ContainerSpec,
     item::MAX_VERSIONS,
     network::Network,
     placement::Constraint,
@@ -44,6 +45,8 @@ pub struct Known {
     pub taken: Vec<u16>,
     /// Short names of images mean a registry other than Docker Hub.
     pub has_own_default: bool,
+    /// The volumes that other services of stacks write to, as (stack, volume).
+    pub stack_volumes: Vec<(String, String)>,
 }
 
 impl Known {
@@ -103,6 +106,7 @@ pub fn create(given: &Value, known: &Known) -> Result<(ServiceSpec, Vec<String>)
     let (notes, given) = (Notes::default(), &with_full_image(given.clone(), None, known));
     let spec = read::spec(given, known, None, &notes);
     let (mut spec, warnings) = notes.finish(spec)?;
+    writers::mark_shared(&mut spec, &[], known);
     wording::keep(given, &show::spec(&spec, known), &mut spec.labels);
     Ok((spec, warnings))
 }
@@ -132,7 +136,7 @@ pub fn change(
         spec.ports = ports(&present.ports, &theirs.ports);
     }
     spec.template.container.keep_named_volumes(&present.template.container);
-    keep_one_writer(&present.template.container.mounts, &mut spec.template.container.mounts);
+    writers::mark_shared(&mut spec, &present.template.container.mounts, known);
     let (had, has) = (&present.template.container.ports, &mut spec.template.container.ports);
     // The docker CLI sorts all ports when it adds one, and another order would be a release.
     if had.len() == has.len() && had.iter().all(|port| has.contains(port)) {
@@ -214,15 +218,6 @@ fn as_sent(name: &str) -> String {
     });
     let has_tag = path.rsplit('/').next().is_some_and(|last| last.contains(':'));
     format!("{path}{}", if has_tag { "" } else { ":latest" })
-}
-
-/// Docker's volumes take any number of writers. A new mount of one that takes only one, or in its
-/// place, does not end that.
-fn keep_one_writer(present: &[Mount], mounts: &mut [Mount]) {
-    for new in mounts.iter_mut().filter(|mount| !present.contains(mount)) {
-        let mut exclusive = present.iter().filter(|old| old.exclusive_volume().is_some());
-        new.shared &= !exclusive.any(|old| old.source == new.source || old.target == new.target);
-    }
 }
 
 /// Lists that the docker CLI sorts whatever it is asked to change, each with what names an entry.

@@ -404,9 +404,14 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
             return None;
         }
     };
-    let shared = matches!(source, MountSource::Volume(_));
     check_options(given, &kind, &target);
-    Some(Mount { source, target, read_only: given.flag("ReadOnly") || is_read_only, cache: false, shared })
+    Some(Mount {
+        source,
+        target,
+        read_only: given.flag("ReadOnly") || is_read_only,
+        cache: false,
+        shared: false,
+    })
 }
 
 /// Refuses the options of a mount that would be dropped, and warns of those that change nothing.

@@ -27,11 +27,7 @@ fn known() -> Known {
         last: 0,
         created: ClusterTime(1),
     };
-    Known {
-        networks: vec![network(7, "front"), network(8, "back")],
-        taken: vec![30_000],
-        has_own_default: false,
-    }
+    Known { networks: vec![network(7, "front"), network(8, "back")], taken: vec![30_000], ..Known::default() }
 }
 
 /// What Go's encoder leaves out of what it has read.
@@ -416,18 +412,26 @@ fn a_stack_of_orchctl_keeps_its_routes_and_replicas_when_docker_deploys_it() {
 }
 
 #[test]
-fn a_new_mount_does_not_give_a_volume_more_writers() {
-    let (mut present, known) = (ours(), known());
-    present.template.container.mounts[0].cache = false;
-    let writers = |mounts: &[(&str, &str)]| {
-        let mut given = shown(&present, &known);
-        let mount = |(name, at): &(&str, &str)| json!({ "Type": "volume", "Source": name, "Target": at });
-        given["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts.iter().map(mount).collect();
-        let mounts = change(&present, &given, &known).expect("valid").0.template.container.mounts;
-        mounts.iter().map(|mount| if mount.shared { "any" } else { "one" }).collect::<Vec<_>>()
+fn a_volume_has_one_writer_unless_the_declaration_shows_several() {
+    let known = Known { stack_volumes: vec![("shop".into(), "data".into())], ..known() };
+    let given = |replicas: u32, labels: Value| {
+        let container =
+            json!({ "Image": "db:1", "Mounts": [{ "Type": "volume", "Source": "data", "Target": "/d" }] });
+        let mode = json!({ "Replicated": { "Replicas": replicas } });
+        json!({ "Name": "db", "Labels": labels, "Mode": mode, "TaskTemplate": { "ContainerSpec": container } })
     };
-    assert_eq!(writers(&[("data", "/data"), ("data", "/more"), ("files", "/files")]), ["one", "one", "any"]);
-    assert_eq!(writers(&[("restored", "/data")]), ["one"]);
+    let created = |replicas, labels| create(&given(replicas, labels), &known).expect("valid").0;
+    let is_shared = |spec: &ServiceSpec| spec.template.container.mounts[0].shared;
+    let (of_stack, labelled) = ("com.docker.stack.namespace", json!({ "orch.shared-volumes": "true" }));
+    let (single, several) = (created(1, json!({ of_stack: "wiki" })), created(2, json!({})));
+    assert!(!is_shared(&single) && is_shared(&several));
+    assert!(is_shared(&created(1, json!({ of_stack: "shop" }))) && is_shared(&created(1, labelled.clone())));
+
+    // Scaling changes nothing, so the managers refuse a second replica of a database.
+    let changed =
+        |present, replicas, labels| change(present, &given(replicas, labels), &known).expect("valid").0;
+    assert!(!is_shared(&changed(&single, 2, json!({}))) && is_shared(&changed(&several, 1, json!({}))));
+    assert!(is_shared(&changed(&single, 2, labelled)));
 }
 
 #[test]
