@@ -9,8 +9,9 @@
 #
 # It takes, as a protected variable of type File, ORCH_CONTEXT_FILE: the contexts file of a user who may change these
 # services (docs/users.md). Merge requests get no protected variable: they take ORCH_VIEWER_FILE, unprotected, the same
-# of a user who may only look. That one is not told of new values of variables, configs and secrets, nor which replicas
-# would be replaced; where the files insist on a protected variable, give merge requests any value.
+# of a user with the role team-viewer:LABEL=VALUE; a viewer would show every team's services to any merge request. That
+# user is not told of new values of variables, configs and secrets, nor which replicas would be replaced; where the files
+# insist on a protected variable, give merge requests any value.
 # Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
 
 # A project that lists stages of its own has to keep these.

@@ -58,7 +58,7 @@ pub struct Out {
 pub struct UserCreate {
     /// Its name: letters, digits, . _ - and @
     pub name: String,
-    /// admin, operator, viewer, team:SERVICE, team:LABEL=VALUE or beamline:LABEL=VALUE; may be given several times
+    /// admin, operator, viewer, team:SERVICE, team:LABEL=VALUE, team-viewer:LABEL=VALUE or beamline:LABEL=VALUE; may be given several times
     #[arg(long, required = true, value_name = "ROLE")]
     pub role: Vec<UserRole>,
     /// How long each certificate lives, at most 30d

@@ -20,9 +20,9 @@ pub const DEFAULT_LIFE: Duration = Duration::from_secs(12 * 3600);
 pub const MAX_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// What a user may do; one may have several. In text `admin`, `operator`, `viewer`, `team:SERVICE`, `team:LABEL=VALUE`,
-/// `beamline:LABEL=VALUE`.
+/// `team-viewer:SERVICE`, `team-viewer:LABEL=VALUE`, `beamline:LABEL=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(from = "String", into = "String", extend("pattern" = "^(admin|operator|viewer|(team|beamline):.+)$")))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(from = "String", into = "String", extend("pattern" = "^(admin|operator|viewer|(team|team-viewer|beamline):.+)$")))]
 pub enum UserRole {
     /// Everything.
     Admin,
@@ -35,6 +35,8 @@ pub enum UserRole {
     Team(Scope),
     /// Whether the nodes with this label take tasks, freezes of these nodes only, logs of tasks there; reads lists.
     Beamline(Label),
+    /// Reads the declarations of these services as a viewer does, but no logs; reads lists.
+    TeamViewer(Scope),
 }
 
 /// `KEY=VALUE`.
@@ -99,6 +101,7 @@ impl fmt::Display for UserRole {
             Self::Operator => f.write_str("operator"),
             Self::Viewer => f.write_str("viewer"),
             Self::Team(scope) => write!(f, "team:{scope}"),
+            Self::TeamViewer(scope) => write!(f, "team-viewer:{scope}"),
             Self::Beamline(label) => write!(f, "beamline:{label}"),
         }
     }
@@ -107,7 +110,7 @@ impl fmt::Display for UserRole {
 /// A text that is no role, with what would be one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "\"{0}\" is no role; write admin, operator, viewer, team:SERVICE, team:LABEL=VALUE or beamline:LABEL=VALUE"
+    "\"{0}\" is no role; write admin, operator, viewer, team:SERVICE, team:LABEL=VALUE, team-viewer:LABEL=VALUE or beamline:LABEL=VALUE"
 )]
 pub struct ParseRoleError(String);
 
@@ -121,6 +124,10 @@ impl FromStr for UserRole {
                 text.split_once('=').filter(|(key, value)| !key.is_empty() && !value.is_empty())?;
             Some(Label { key: key.to_owned(), value: value.to_owned() })
         };
+        let scope = |text: &str| match text.contains('=') {
+            true => label(text).map(Scope::Label),
+            false => (!text.is_empty()).then(|| Scope::Name(text.to_owned())),
+        };
         match text.split_once(':') {
             None => match text {
                 "admin" => Ok(Self::Admin),
@@ -128,10 +135,8 @@ impl FromStr for UserRole {
                 "viewer" => Ok(Self::Viewer),
                 _ => Err(wrong()),
             },
-            Some(("team", scope)) if scope.contains('=') => {
-                label(scope).map(|label| Self::Team(Scope::Label(label))).ok_or_else(wrong)
-            }
-            Some(("team", name)) if !name.is_empty() => Ok(Self::Team(Scope::Name(name.to_owned()))),
+            Some(("team", team)) => scope(team).map(Self::Team).ok_or_else(wrong),
+            Some(("team-viewer", team)) => scope(team).map(Self::TeamViewer).ok_or_else(wrong),
             Some(("beamline", scope)) => label(scope).map(Self::Beamline).ok_or_else(wrong),
             Some(_) => Err(wrong()),
         }

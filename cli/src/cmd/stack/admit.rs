@@ -168,7 +168,8 @@ pub(super) async fn effects(
     let frees_nothing =
         plan.surplus.services.is_empty() && changing(plan).all(|it| it.change == Change::Create);
     // Each preview would be refused to a viewer.
-    let asks = client.ask::<Whoami>(Request::Whoami).await?.roles != [UserRole::Viewer];
+    let roles = client.ask::<Whoami>(Request::Whoami).await?.roles;
+    let asks = !matches!(roles[..], [UserRole::Viewer | UserRole::TeamViewer(_)]);
     if !asks {
         output::note("a viewer is not told which replicas are replaced, nor what policies would refuse");
     }

@@ -329,8 +329,9 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool, shown: ShowValu
     let is_other_teams =
         |spec: &ServiceSpec| spec.template.container.is_redacted() && plan::is_of(&stack.name, &spec.labels);
     if let Some((name, _)) = specs.find(|(_, spec)| is_other_teams(spec)) {
-        let message =
-            format!("\"{name}\" belongs to another team; comparing it takes that team's role or viewer");
+        let message = format!(
+            "\"{name}\" belongs to another team; comparing it takes that team's role or its team-viewer role"
+        );
         return Err(Failure::new(Code::DENIED, message));
     }
     for known in &mut present.services {

@@ -292,6 +292,21 @@ impl<'a> Person<'a> {
         self.operates() || self.has(Owner::of_cron(&cron.spec))
     }
 
+    /// Whether the caller is a viewer of the team that has this service.
+    pub(crate) fn views_service(&self, service: &Service) -> bool {
+        self.views(self.subject(service))
+    }
+
+    /// Whether the caller is a viewer of the team that has this object.
+    pub(crate) fn views(&self, owner: Owner<'_>) -> bool {
+        self.roles.iter().any(|role| matches!(role, UserRole::TeamViewer(scope) if owner.is_in(scope)))
+    }
+
+    /// Whether the logs of all tasks on a node may be read.
+    pub(crate) fn reads_logs_on(&self, node: &Node) -> bool {
+        self.reads_all_logs() || self.watches(node)
+    }
+
     pub(crate) fn reads_all_logs(&self) -> bool {
         self.operates() || self.is(&UserRole::Viewer)
     }

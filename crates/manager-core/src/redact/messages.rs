@@ -8,6 +8,7 @@ use std::{mem::take, sync::Arc};
 use model::{
     event::{Event, EventKind, ObjectChange, ServiceChange},
     hidden::{HIDDEN, hide_output},
+    node::{Availability, Node},
     request::{PolicyVerdict, Waiting},
     service::Service,
     share::ResourceKind,
@@ -16,6 +17,8 @@ use model::{
 
 use super::Redactor;
 
+const DRAINED: &str = "is being drained, and other teams' tasks are still on it";
+
 impl Redactor<'_> {
     /// Redacts the answer to `why`.
     pub(crate) fn explanation(&self, of: &str, sentences: &mut Vec<String>) {
@@ -23,7 +26,9 @@ impl Redactor<'_> {
         let cron = store.cron_by_name(of);
         let is_workload =
             cron.is_some() || store.resolve_service(of).is_ok() || store.resolve_task(of).is_ok();
-        if !is_workload {
+        if !is_workload && self.is_foreign_drain(of) {
+            *sentences = vec![format!("node {of} {DRAINED}")];
+        } else if !is_workload {
             sentences.iter_mut().for_each(hide_output);
         } else if !person.reads_logs(of) || cron.is_some_and(|cron| !person.may_change_cron(cron)) {
             *sentences =
@@ -78,6 +83,7 @@ impl Redactor<'_> {
             ("service" | "job", name) => self.person.reads_logs(name),
             ("cron", name) => self.owns_cron(name),
             ("volume", name) => self.owns(ResourceKind::Volume, name),
+            ("node", name) if self.is_foreign_drain(name) => return DRAINED.clone_into(&mut waiting.why),
             _ => return hide_output(&mut waiting.why),
         };
         if !is_readable {
@@ -121,6 +127,16 @@ impl Redactor<'_> {
             hide(&mut breach.message);
             hide(&mut breach.ask);
         }
+    }
+
+    /// What delays a drain is told with the directories and errors of other teams' replicas.
+    fn is_foreign_drain(&self, node: &str) -> bool {
+        let is_hidden = |node: &&Node| {
+            let mut tasks = self.person.store.tasks_on_node(node.id);
+            (node.spec.availability == Availability::Drain && !self.person.reads_logs_on(node))
+                && tasks.any(|it| !it.observed.state.is_terminal() && !self.person.reads_logs_of_task(it))
+        };
+        self.person.store.resolve_node(node).ok().filter(is_hidden).is_some()
     }
 
     fn owns_cron(&self, name: &str) -> bool {

@@ -18,6 +18,8 @@ use model::{
     stack,
 };
 
+use store::Owner;
+
 use crate::access::Person;
 
 type Labels = BTreeMap<String, String>;
@@ -54,13 +56,15 @@ impl<'a> Redactor<'a> {
             Response::Node(view) => node(view),
             Response::Crons(crons) => {
                 for cron in crons.iter_mut().filter(|cron| !self.person.may_change_cron(cron)) {
-                    cron.spec = self.cron_spec(&cron.spec).into();
+                    if !self.person.views(Owner::of_cron(&cron.spec)) {
+                        cron.spec = self.cron_spec(&cron.spec).into();
+                    }
                     cron.runs.iter_mut().for_each(|run| messages::hide(&mut run.message));
                 }
             }
             Response::Networks(views) => {
                 let specs = views.iter_mut().map(|view| &mut view.network.spec);
-                for spec in specs.filter(|spec| !self.owns(ResourceKind::Network, &spec.name)) {
+                for spec in specs.filter(|spec| !self.reads_network(&spec.name)) {
                     *spec = self.network_spec(spec);
                 }
             }
@@ -121,7 +125,9 @@ impl<'a> Redactor<'a> {
 
     fn service(&self, service: &mut Service) {
         if !self.person.may_change(service) {
-            *service = self.service_declarations(service);
+            if !self.person.views_service(service) {
+                *service = self.service_declarations(service);
+            }
             self.service_messages(service);
         }
     }
@@ -134,6 +140,11 @@ impl<'a> Redactor<'a> {
 
     fn owns(&self, kind: ResourceKind, name: &str) -> bool {
         self.person.has_resource(&Resource::new(kind, name))
+    }
+
+    fn reads_network(&self, name: &str) -> bool {
+        let owners = self.person.store.owners(&Resource::new(ResourceKind::Network, name));
+        self.owns(ResourceKind::Network, name) || owners.into_iter().any(|owner| self.person.views(owner))
     }
 
     /// The labels that name an object's team and stack.

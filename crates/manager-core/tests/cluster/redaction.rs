@@ -11,13 +11,14 @@ use model::{
     item::{FileMount, ItemKind, ItemSpec},
     job::JobPolicy,
     network::NetworkSpec,
+    node::Availability,
     policy::PolicySpec,
     probe::{Check, Diagnosis, DiagnosisBy, HttpCheck, Probe},
-    request::{ErrorCode, Request, Response, TaskFilter},
+    request::{ErrorCode, NodeChange, Request, Response, TaskFilter},
     route::{HttpPort, IngressPort},
     runtime::LogDriver,
     sealed::Clear,
-    service::{ReleaseNote, RestartPolicy, ServiceSpec},
+    service::{ReleaseNote, RestartPolicy, ServiceSpec, UpdateOrder},
     session::{AgentMessage, TaskReport},
     share::ShareSpec,
     storage::Storage,
@@ -180,6 +181,53 @@ fn other_teams_read_no_planted_password() {
     world.admin(Request::Deploy { service: "shop".into(), image: "app:2".into(), note });
     let response = format!("{:?}", world.insist(team, Request::GetService("shop".into())).expect("readable"));
     assert!(response.contains("app:1") && !response.contains(PASSWORD), "{response}");
+}
+
+#[test]
+fn a_drained_node_does_not_tell_why_another_team_s_successor_has_failed() {
+    let mut world = World::new(2);
+    let drained = world.join_node();
+    let owner = users::create(&mut world, "ann", &["team:app=shop"]);
+    let team = users::create(&mut world, "eve", &["team:app=mx"]);
+    let mut service = ServiceSpec { labels: labels(), ..spec("shop", 1) };
+    service.update.order = UpdateOrder::StartFirst;
+    world.admin(Request::CreateService(service.into()));
+    world.until("the task runs", |world| world.agents[&drained].running() == 1);
+    let other = world.join_node();
+    let change = NodeChange { availability: Some(Availability::Drain), ..NodeChange::default() };
+    world.ask(ONE, admin(), None, Request::UpdateNode { node: drained.to_string(), change });
+    let successor = |world: &World| world.store(ONE).tasks_on_node(other).next().map(|task| task.id);
+    world.until("the successor is placed", |world| successor(world).is_some());
+    let (task, message) = (successor(&world).expect("placed"), format!("exec: {PASSWORD}: not found"));
+    let observed = Observed { state: TaskState::Rejected, attempt: 1, message, ..Observed::default() };
+    world.say(other, AgentMessage::Report(vec![TaskReport { task, observed }]));
+    world.until("the successor fails", |world| {
+        world.store(ONE).task(task).is_some_and(|it| it.observed.state.is_terminal())
+    });
+    for request in [Request::GetStatus, Request::Explain(drained.to_string())] {
+        for (reader, is_owner) in [(&owner, true), (&team, false)] {
+            let response = format!("{:?}", world.insist(reader.clone(), request.clone()).expect("readable"));
+            assert_eq!(response.contains(PASSWORD), is_owner, "{reader}, {request:?}: {response}");
+        }
+    }
+}
+
+#[test]
+fn a_team_viewer_reads_one_team_s_declarations_without_values() {
+    let (mut world, _) = world();
+    for (name, role, reads) in [("mr", "team-viewer:app=shop", true), ("other", "team-viewer:app=mx", false)]
+    {
+        let reader = users::create(&mut world, name, &[role]);
+        let Ok(Response::Service(view)) = world.insist(reader.clone(), Request::GetService("shop".into()))
+        else {
+            panic!("{role} lists no service");
+        };
+        let container = &view.service.spec.template.container;
+        assert_eq!((container.command == words(), container.is_redacted()), (reads, !reads), "{role}");
+        assert_ne!(container.env["note"], PASSWORD);
+        let scale = world.insist(reader, Request::ScaleServices(vec![("shop".into(), 0)]));
+        assert_eq!(scale.expect_err("it only reads").code, ErrorCode::Denied);
+    }
 }
 
 #[test]

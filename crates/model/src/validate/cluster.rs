@@ -278,8 +278,11 @@ pub(super) fn user(problems: &mut Problems, roles: Option<&[UserRole]>, life: Op
             let path = format!("roles[{place}]");
             problems.ensure(!roles[..place].contains(role), &path, || format!("{role} is there twice"));
             match role {
-                UserRole::Team(Scope::Name(name)) => problems.judge(&path, text::object_name(name)),
+                UserRole::Team(Scope::Name(name)) | UserRole::TeamViewer(Scope::Name(name)) => {
+                    problems.judge(&path, text::object_name(name))
+                }
                 UserRole::Team(Scope::Label(Label { key, value }))
+                | UserRole::TeamViewer(Scope::Label(Label { key, value }))
                 | UserRole::Beamline(Label { key, value }) => {
                     labels(problems, &path, &[(key.clone(), value.clone())].into());
                 }
