@@ -11,6 +11,7 @@ use model::{
     node::NodeState,
     policy::places::clean,
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
+    stack::NAMESPACE,
     storage::{FormerHome, LocalData, SlotData, Storage},
     task::Task,
 };
@@ -78,6 +79,10 @@ pub(crate) fn first_slot(store: &Store, service: &Service) -> Slot {
 
 /// The pin of a slot, or of the hook, whose next container is made from `template`.
 pub(crate) fn pin(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<Pin> {
+    if service.job.is_some() && !service.spec.movable && matches!(slot, Slot::Replica(_)) {
+        let (node, data) = shared_directory(store, service, template)?;
+        return Some(Pin { node, data, service: service.spec.name.clone() });
+    }
     if !service.spec.is_pinned_by_data() || planted::is(Bug::LocalDataIgnored) {
         return None;
     }
@@ -96,14 +101,51 @@ pub(crate) fn pin(store: &Store, service: &Service, template: &TaskTemplate, slo
                 (earlier.node?, data.filter(|data| matches!(data, LocalData::Directory(_)))?)
             }
         },
-        None => store.cluster()?.former_homes_of(&service.spec).find_map(|former| {
-            // Constraints that exclude the node say that the new service is meant for another one.
-            let is_meant = store.node(former.node).is_none_or(|node| template.placement.admits(node));
-            let directory = former.directories.iter().find(|path| template.container.uses_directory(path));
-            Some((former.node, LocalData::Directory(directory.filter(|_| is_meant)?.clone())))
-        })?,
+        None => former_directory(store, service, template)
+            .or_else(|| shared_directory(store, service, template))?,
     };
     Some(Pin { node, data, service: service.spec.name.clone() })
+}
+
+/// The directory that a removed service has left for a new one, with its node.
+fn former_directory(
+    store: &Store,
+    service: &Service,
+    template: &TaskTemplate,
+) -> Option<(NodeId, LocalData)> {
+    store.cluster()?.former_homes_of(&service.spec).find_map(|former| {
+        // Constraints that exclude the node say that the new service is meant for another one.
+        let is_meant = store.node(former.node).is_none_or(|node| template.placement.admits(node));
+        let directory = former.directories.iter().find(|path| template.container.uses_directory(path));
+        Some((former.node, LocalData::Directory(directory.filter(|_| is_meant)?.clone())))
+    })
+}
+
+/// The directory that `template` shares with a pinned replica of its stack, with its node: in Compose
+/// they have the same files. A new replica also follows a job, which may have prepared those files.
+fn shared_directory(
+    store: &Store,
+    service: &Service,
+    template: &TaskTemplate,
+) -> Option<(NodeId, LocalData)> {
+    let mounts = &template.container.mounts;
+    let has_directory =
+        |it: &Mount| matches!(it.source, MountSource::Bind(_)) || it.writable_path().is_some();
+    let stack = service.spec.labels.get(NAMESPACE).filter(|_| mounts.iter().any(has_directory))?;
+    let is_followed = |other: &&Service| {
+        let is_first_job = other.job.is_some() && service.job.is_none() && other.spec.mode != Mode::Global;
+        (other.id != service.id && other.spec.labels.get(NAMESPACE) == Some(stack))
+            && (other.spec.is_pinned_by_data() || is_first_job)
+    };
+    let found = store.services().filter(is_followed).filter_map(|other| {
+        let placed = store.replicas_of_service(other.id).filter(|it| it.has_run() || it.is_active());
+        let task = placed.filter(|it| it.node.is_some()).max_by_key(|it| (it.has_run(), it.created))?;
+        let node = store.node(task.node?).filter(|node| template.placement.admits(node))?;
+        let mut directories = other.template_of(task.template)?.container.local_directories(task.storage());
+        let directory = directories.find(|path| template.container.uses_directory(path))?;
+        Some((other.job.is_some(), node.id, directory))
+    });
+    found.min().map(|(_, node, directory)| (node, LocalData::Directory(directory.to_owned())))
 }
 
 /// The node that has the anonymous volumes of a slot. A replica that is not pinned prefers it.
