@@ -51,6 +51,8 @@ pub(super) const UNSUPPORTED_SERVICE: Keys = &[
     ("storage_opt", "mount a volume, or a tmpfs with a size"),
     ("userns_mode", "remove the key; user namespaces are a setting of the node's engine"),
     ("uts", "write hostname: \"{{.Node.Hostname}}\" for the node's host name"),
+    // Only nodes know an image's volumes, so the files cannot say what would be inherited.
+    ("volumes_from", "mount the same named volumes in both services"),
 ];
 
 /// Keys of a network that are refused.

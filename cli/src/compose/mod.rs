@@ -9,8 +9,8 @@
 //! services of its networks. So two stacks may both have a `db`.
 //!
 //! Read in this order: this file, `load` (files to a tree), `section` (a tree's keys, and what became of
-//! them), `service`, `deploy`, `environment`, `volume`, `volumes_from`, `port`, `device`, `keys` (what is
-//! not implemented).
+//! them), `service`, `deploy`, `environment`, `volume`, `port`, `device`, `keys` (what is not
+//! implemented).
 
 mod deploy;
 mod device;
@@ -26,7 +26,6 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod volume;
-mod volumes_from;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -365,8 +364,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         .into_iter()
         .map(|(name, section)| service::convert(&name, section, &known, &mut said))
         .collect();
-    let service::Said { mut crons, may_end, links, volumes_from } = said;
-    volumes_from::apply(volumes_from, &mut specs, &known, notes);
+    let service::Said { mut crons, may_end, links } = said;
     let complete: BTreeSet<String> = known.complete.iter().map(|name| known.scoped(name)).collect();
     for name in may_end
         .iter()
@@ -376,7 +374,8 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         notes.remark(&format!("services.{}.restart", short(name, &known.stack)), Verdict::Mapped(how.into()));
     }
     links.iter().for_each(|link| name_as(link, &mut specs));
-    share_volumes(&mut specs, &crons, &known.stack, notes);
+    let jobs = crons.iter().map(|cron| &cron.job.name).chain(&complete).collect();
+    share_volumes(&mut specs, &jobs, &known.stack, notes);
     specs.iter_mut().for_each(|spec| volume::require_external(spec, &known));
     note_needs_without_replicas(&specs, &known.stack, notes);
     let files =
@@ -579,7 +578,8 @@ fn files(
                     Err(why) => Err(Unreadable { kind, name, path, why }),
                 });
             }
-            _ => {}
+            Some(_) => notes.problem(&path, "conflicts with external; write one of them"),
+            None => {}
         }
         names.insert(name, in_cluster);
     }
@@ -666,13 +666,13 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
     }
 }
 
-/// Marks the volumes that several containers write to in Compose as shared. Crons count as one
-/// writer, because their runs take turns.
-fn share_volumes(specs: &mut [ServiceSpec], crons: &[CronSpec], stack: &str, notes: &Notes) {
+/// Marks the volumes that several containers write to in Compose as shared. All jobs and crons
+/// count as one writer, because they take turns. `jobs`: the names of those whose specs do not say so yet.
+fn share_volumes(specs: &mut [ServiceSpec], jobs: &BTreeSet<&String>, stack: &str, notes: &Notes) {
     let mut writers: BTreeMap<String, u32> = BTreeMap::new();
-    let mut of_crons = BTreeSet::new();
+    let mut of_jobs = BTreeSet::new();
     for spec in specs.iter() {
-        let is_cron = crons.iter().any(|cron| cron.job.name == spec.name);
+        let is_job = spec.job.is_some() || jobs.contains(&spec.name);
         let replicas = match spec.mode {
             Mode::Replicated(count) if spec.template.placement.max_per_node != 1 => count,
             // One on each node, with a volume of its own.
@@ -680,7 +680,7 @@ fn share_volumes(specs: &mut [ServiceSpec], crons: &[CronSpec], stack: &str, not
         };
         for volume in spec.template.container.mounts.iter().filter_map(|mount| mount.exclusive_volume()) {
             // The managers count a service without replicas too: anybody may scale it.
-            let takes_turns = is_cron && !of_crons.insert(volume.to_owned());
+            let takes_turns = is_job && !of_jobs.insert(volume.to_owned());
             *writers.entry(volume.to_owned()).or_default() += replicas.max(1) - u32::from(takes_turns);
         }
     }

@@ -22,7 +22,6 @@ use super::{
     keys, port,
     section::{Section, Verdict, scalar},
     short, volume,
-    volumes_from::{self, VolumesFrom},
 };
 use crate::{spec, value, value::Published};
 
@@ -40,8 +39,6 @@ pub(super) struct Said {
     pub may_end: Vec<String>,
     /// Who calls whom how.
     pub links: Vec<[String; 3]>,
-    /// Services that inherit the mounts of others.
-    pub volumes_from: Vec<VolumesFrom>,
 }
 
 /// A service as the cluster has it.
@@ -90,7 +87,6 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         section.notes.remark(&section.at("ports"), Verdict::Ignored(why.to_owned()));
     }
     needs(&mut section, &mut spec, known, said);
-    said.volumes_from.extend(volumes_from::read(&mut section, &mut spec, known));
     match section.take("profiles") {
         None => {}
         Some(Value::Array(names)) => drop(section.all_texts("profiles", &names)),
@@ -369,7 +365,11 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
         None | Some("") => {}
         Some("host") => container.security.network_host = true,
         Some("bridge" | "default") => {
-            let how = "it is in no network of the stack, so it finds no service by name, links or not";
+            if section.has("links") {
+                let advice = "links need a network of the stack; remove network_mode";
+                notes.problem(&section.at("links"), advice);
+            }
+            let how = "it is in no network of the stack, so it finds no service by name";
             return notes.remark(&section.at("network_mode"), Verdict::Mapped(how.into()));
         }
         Some("none") => notes.problem(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use declaration::swarm;
 use model::{
     container::{Mount, MountSource, Tmpfs},
-    service::{Mode, ServiceSpec},
+    service::ServiceSpec,
 };
 use serde_json::Value;
 
@@ -36,13 +36,10 @@ pub(super) fn declared(name: &str, mut section: Section<'_>, known: &mut Known) 
     (source, is_read_only)
 }
 
-/// Lists the external volumes of a service that has a copy on each of its nodes. Any other service
-/// runs where the volume is, and the deployment checks that it is somewhere.
+/// Lists a service's external volumes, which no node may create for it.
 pub(super) fn require_external(spec: &mut ServiceSpec, known: &Known) {
-    if spec.mode == Mode::Global || spec.template.placement.max_per_node == 1 {
-        let external = spec.template.container.volumes().filter(|it| known.external_volumes.contains(*it));
-        spec.external_volumes = external.map(str::to_owned).collect();
-    }
+    let external = spec.template.container.volumes().filter(|it| known.external_volumes.contains(*it));
+    spec.external_volumes = external.map(str::to_owned).collect();
 }
 
 /// What a service mounts, by one entry of `volumes`.

@@ -451,7 +451,7 @@ pub(crate) fn reads_apart(store: &Store, service: &Service) -> Option<String> {
 }
 
 /// Whether the replicas of a template have one copy of a volume, and not one each: they only read
-/// it, or share it with another service.
+/// it, share it with another service, or it is external.
 pub(crate) fn is_common(store: &Store, service: &Service, template: &TaskTemplate, volume: &str) -> bool {
     let (container, may_meet) = (&template.container, template.placement.max_per_node == 0);
     let mut others = users(store, service, volume);
@@ -459,7 +459,7 @@ pub(crate) fn is_common(store: &Store, service: &Service, template: &TaskTemplat
         return may_meet || others.any(|other| other.spec.template.container.writes_volume(volume));
     }
     let is_exclusive = container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume));
-    !is_exclusive && may_meet && others.next().is_some()
+    !is_exclusive && may_meet && (service.spec.external_volumes.contains(volume) || others.next().is_some())
 }
 
 /// The node that has a volume which a container on `home` would not find. A lost node counts too:

@@ -49,11 +49,9 @@ pub fn required_volumes(store: &Store, task: &Task) -> Vec<String> {
     };
     let is_required = |volume: &&str| {
         node.facts.volumes.contains(*volume)
-            || match store.copy_state(volume, node.id) {
-                Some(CopyState::Lost) => loss(store, service, task.slot, volume, Some(node.id)).is_some(),
-                Some(CopyState::Confirmed) => false,
-                Some(CopyState::Abandoned) | None => service.spec.external_volumes.contains(*volume),
-            }
+            || ((store.copy_state(volume, node.id) == Some(CopyState::Lost)
+                || service.spec.external_volumes.contains(*volume))
+                && loss(store, service, task.slot, volume, Some(node.id)).is_some())
     };
     let volumes = service.template_of(task.template).into_iter().flat_map(|it| it.container.volumes());
     volumes.filter(is_required).map(str::to_owned).collect()
@@ -88,7 +86,8 @@ fn loss(store: &Store, service: &Service, slot: Slot, volume: &str, target: Opti
         Some((_, CopyState::Abandoned)) | None => {}
     }
     let lacks_it = |node| store.node(node).is_some_and(|node| node.facts.lacks_volume(volume));
-    if service.spec.external_volumes.contains(volume) && target.is_none_or(lacks_it) {
+    // The hook of a global service runs on any node, whose agent then checks the volume.
+    if service.spec.external_volumes.contains(volume) && target.map_or(slot != Slot::HOOK, lacks_it) {
         return Some(Loss::External);
     }
     let spec = &failover::volume(store, volume)?.spec;

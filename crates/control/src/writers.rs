@@ -83,9 +83,8 @@ fn other_writer<'s>(
         let mut had = old.into_iter().flat_map(in_use).chain(cron);
         share_a_node(store, other, new) && !(has_it && had.any(|own| share_a_node(store, other, own)))
     };
-    // A job takes turns with the runs of crons; see `sole_writer`.
-    let takes_turns =
-        |other: &Service| new.job.is_some() && other.job.as_ref().is_some_and(|job| job.cron.is_some());
+    // Jobs take turns; see `sole_writer`.
+    let takes_turns = |other: &Service| new.job.is_some() && other.job.is_some();
     let is_other =
         |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other) && !takes_turns(other);
     let writes_there = |spec: &ServiceSpec| writes(&spec.template, volume) && is_new(spec);

@@ -290,10 +290,6 @@ impl Present {
                         "service {name} gets volume {new} at {target}; its data and their backup schedule stay \
                          with volume {left}. To go on with them, give the volume `name: {left}` in the files"
                     ),
-                    (Volume(left), Anonymous) => format!(
-                        "service {name} gets an anonymous volume at {target}; its data stays in volume {left}. \
-                         To keep using it, name the mount and give the volume `name: {left}` in the files"
-                    ),
                     // Also by `driver_opts` that come or go, under the same name.
                     (Volume(left), Bind(path)) => format!(
                         "service {name} gets directory {path} at {target}; its data and their backup schedule \
@@ -573,7 +569,9 @@ fn service<'p>(
     let mut fields = differences(&present.spec, &spec);
     // A change of when a job may start, or start again, is no reason to repeat it.
     let is_guard = |Field { path, .. }: &Field| {
-        ["job.on_lost", "external_volumes"].contains(&path.as_str()) || path.starts_with("template.restart.")
+        ["job.on_lost", "external_volumes"].contains(&path.as_str())
+            || path.starts_with("template.restart.")
+            || (path.starts_with("template.container.mounts[") && path.ends_with("].shared"))
     };
     if present.job.as_ref().is_some_and(|job| job.state != JobState::Failed) && fields.iter().all(is_guard) {
         fields.clear();

@@ -1,7 +1,6 @@
 mod merging;
 mod refusals;
 mod unusual;
-mod volumes_from;
 
 use std::time::Duration;
 
@@ -437,17 +436,10 @@ fn a_volume_is_the_one_that_the_file_means() {
 }
 
 #[test]
-fn external_volumes_are_required_on_each_node_that_needs_a_copy() {
-    for (deploy, is_required) in
-        [("mode: global", true), ("replicas: 2, placement: { max_replicas_per_node: 1 }", true), ("", false)]
-    {
-        let text = format!(
-            "services: {{ db: {{ image: 'db:1', volumes: ['data:/d', 'own:/o'], deploy: {{ {deploy} }} }} }}\n\
-             volumes: {{ data: {{ external: true }}, own: }}"
-        );
-        let required = Vec::from_iter(stack_of(&text).unwrap().services.remove(0).external_volumes);
-        assert_eq!(required, Vec::from_iter(is_required.then_some("data")), "{deploy}");
-    }
+fn a_service_lists_its_external_volumes() {
+    let text = "services: { db: { image: 'db:1', volumes: ['data:/d', 'own:/o'] } }\n\
+                volumes: { data: { external: true }, own: }";
+    assert_eq!(Vec::from_iter(&stack_of(text).unwrap().services[0].external_volumes), ["data"]);
 }
 
 #[test]

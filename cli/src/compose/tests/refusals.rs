@@ -45,6 +45,7 @@ fn service_key_that_would_be_dropped_is_refused() {
         ("ports: [{ host_ip: '::1', published: 80, target: 80 }]", "ports[0]", "port-forward"),
         ("post_start: [{ command: 'chown 1000 /data' }]", "post_start", "entrypoint"),
         ("pre_stop: [{ command: flush }]", "pre_stop", "stop_signal"),
+        ("volumes_from: [db]", "volumes_from", "named volumes"),
         ("runtime: runsc", "runtime", "default runtime"),
         ("userns_mode: host", "userns_mode", "engine"),
         ("cgroup: host", "cgroup", "private"),
@@ -70,6 +71,8 @@ fn top_level_key_that_would_be_dropped_is_refused() {
     for (top, path, advice) in [
         ("networks: { n: { driver: macvlan } }", "networks.n.driver", "publish ports"),
         ("networks: { n: { ipam: { config: [{ subnet: 10.5.0.0/24 }] } } }", "networks.n.ipam", "pool"),
+        ("secrets: { s: { external: true, content: x } }", "secrets.s.content", "external"),
+        ("  b: { image: 'b:1', network_mode: bridge, links: [a] }", "services.b.links", "network_mode"),
         ("networks: { n: { external: true, internal: true } }", "networks.n.internal", "remove"),
         (
             "networks: { n: { driver_opts: { com.docker.network.bridge.enable_icc: 'false' } } }",

@@ -120,6 +120,14 @@ fn two_crons_take_turns_on_a_volume_and_do_not_share_it() {
 }
 
 #[test]
+fn two_jobs_take_turns_on_a_volume_and_do_not_share_it() {
+    let keys = "image: a:1, volumes: ['d:/d'], deploy: { mode: replicated-job }";
+    let stack = with(keys, &format!("  b: {{ {keys} }}\nvolumes: {{ d: {{}} }}")).unwrap();
+    assert_eq!(stack.services.len(), 2);
+    assert!(stack.services.iter().all(|job| job.template.container.has_exclusive_volume()));
+}
+
+#[test]
 fn a_migration_is_retried_only_if_its_file_says_so() {
     let other = "  b: { image: b:1, depends_on: { a: { condition: service_completed_successfully } } }";
     let retries = |keys: &str| {
