@@ -25,8 +25,10 @@ impl Engine {
         }
         let missing = |fault: String| {
             let service = request.labels.get(SERVICE_NAME).map(String::as_str).unwrap_or_default();
-            let message =
-                format!("{fault}; to start without this data: orchctl service update --movable {service}");
+            let message = format!(
+                "{fault}; to start without this data: orchctl service update --movable {service}, and then \
+                 --movable=false to protect the new data"
+            );
             EngineError { kind: EngineErrorKind::MountMissing, message }
         };
         for (target, name) in &request.data.storage.volumes {

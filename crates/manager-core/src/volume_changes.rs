@@ -24,7 +24,7 @@ impl Manager {
     /// `owner`: the name of the service or cron.
     ///
     /// # Errors
-    /// A mount with data is replaced, at the same path, by a volume that does not exist; or a volume
+    /// A mount with data is replaced by a volume that does not exist; or a volume
     /// is replaced by storage whose contents the managers cannot see. Nobody has confirmed that.
     pub(crate) fn check_replaced_volumes(
         &self,
@@ -38,12 +38,18 @@ impl Manager {
             |before: &&Mount| !before.cache && mounts.iter().all(|it| it.source != before.source);
         let problems =
             mounts.iter().enumerate().filter(|(_, mount)| !mount.cache).filter_map(|(index, mount)| {
-                let mut dropped = old.template.container.mounts.iter().filter(is_dropped);
-                let message = self.unconfirmed_replacement(
-                    owner,
-                    dropped.find(|it| it.target == mount.target)?,
-                    mount,
-                )?;
+                let dropped = || old.template.container.mounts.iter().filter(is_dropped);
+                // A volume may be renamed together with its path, as for a new major version.
+                let is_moved = |it: &&Mount| {
+                    (it.exclusive_volume().and(mount.exclusive_volume())).is_some()
+                        && new.template.container.mount_at(&it.target).is_none()
+                        && old.template.container.mounts.iter().all(|had| had.source != mount.source)
+                };
+                let before =
+                    dropped().find(|it| it.target == mount.target).or_else(|| dropped().find(is_moved))?;
+                let message = self.unconfirmed_replacement(owner, before, mount).or_else(|| {
+                    self.anonymous_replacement(owner, before, mount).filter(|_| new.protects_local_data())
+                })?;
                 Some(Problem { path: format!("template.container.mounts[{index}].source"), message })
             });
         let problems: Vec<Problem> = problems.collect();
@@ -75,6 +81,12 @@ impl Manager {
                 ((!is_known).then_some(name)?, "does not exist and would start empty")
             }
             (MountSource::Volume(name), _) => (name, "may be empty"),
+            // A plugin finds its data by the volume's name; the local driver by the options.
+            (_, MountSource::Remote { name, driver, .. }) if driver != "local" => {
+                let is_same = matches!(&before.source, MountSource::Remote { name: old, .. } if old == name);
+                let is_known = is_same || store.nodes_with_volume(name).next().is_some();
+                ((!is_known).then_some(name)?, "may be empty")
+            }
             _ => return None,
         };
         if store.confirmed_nodes(volume).next().is_some() {
@@ -86,6 +98,17 @@ impl Manager {
             "{taken} would replace {left} at {}, but {effect}; keep {left}, or confirm a fresh start and retry: {}",
             after.target,
             confirm_command(volume, if node.is_empty() { "NODE" } else { &node })
+        ))
+    }
+
+    fn anonymous_replacement(&self, owner: &str, before: &Mount, after: &Mount) -> Option<String> {
+        let has_data = before.writable_path().is_some() || (before.is_remote_share() && !before.read_only);
+        self.node_with_data(owner, before).filter(|_| has_data && after.source == MountSource::Anonymous)?;
+        let left = describe(&before.source)?;
+        Some(format!(
+            "an empty anonymous volume would replace {left} at {}; keep {left}, or confirm a fresh start with \
+             --movable (in a Compose file: x-orch.movable)",
+            after.target
         ))
     }
 

@@ -169,6 +169,17 @@ fn a_renamed_service_does_not_start_without_the_data_of_its_former_name() {
 }
 
 #[test]
+fn a_service_with_an_anonymous_volume_is_not_pruned_before_its_successor_is_good() {
+    let Some(site) = Site::start("an early removal") else { return };
+    load_image(&site.cluster);
+    assert_eq!(deploy_one(&site, "db", "ports: ['80:8080']", &[]).code, 0);
+    let text = format!("services: {{ web: {{ image: '{MIMIC_1}', ports: ['80:8080'] }} }}");
+    let refused = site.cluster.ctl().say_to(&["stack", "deploy", "--prune", "-c", "-", "s"], &text);
+    assert!(refused.code == 2 && refused.err.contains("orchctl service rm s_db"), "{refused:?}");
+    assert_eq!(site.running("s_db").len(), 1);
+}
+
+#[test]
 fn a_redeployed_stack_finds_the_unnamed_volume_of_release_0_3() {
     let Some(site) = Site::start("an unnamed volume of 0.3") else { return };
     load_image(&site.cluster);

@@ -60,6 +60,23 @@ pub(super) async fn legacy_volumes(
     Ok(if names.is_empty() { names } else { &names & &existing_volumes(client).await? })
 }
 
+/// # Errors
+/// One of these services, which the deployment removes before the others have proved good, has an
+/// anonymous volume: a rollback would create the service anew, with an empty one.
+pub(super) async fn check_early_removals(client: &Client, services: &[&Service]) -> Result<(), Failure> {
+    for service in services {
+        let data = data_of(client, service).await?;
+        if let Some(Mount { target, .. }) = data.iter().find(|mount| mount.source == MountSource::Anonymous) {
+            let name = &service.spec.name;
+            return Err(Failure::invalid(format!(
+                "service {name} has to be removed before the new services start, and a rollback could not bring \
+                 back its anonymous volume at {target}; confirm that with orchctl service rm {name}"
+            )));
+        }
+    }
+    Ok(())
+}
+
 struct Refusal {
     /// The volume whose existence, or whose confirmed fresh start, lifts the refusal.
     volume: Option<String>,
@@ -105,6 +122,7 @@ async fn data_of(client: &Client, service: &Service) -> Result<Vec<Mount>, Failu
     let (container, is_protected) = (&service.spec.template.container, service.spec.protects_local_data());
     let is_data = |mount: &&Mount| match mount.source {
         MountSource::Volume(_) => !mount.read_only && !mount.cache,
+        _ if mount.is_remote_share() => is_protected && !mount.read_only && !mount.shared,
         _ => is_protected && mount.writable_path().is_some(),
     };
     let anonymous = last.storage().volumes_of(container).filter(|_| is_protected).map(|(target, _)| {
@@ -121,28 +139,32 @@ fn left_behind(
     new: &ServiceSpec,
     prune: bool,
 ) -> Option<Refusal> {
-    let container = &new.template.container;
-    let successor = container.mount_at(&mount.target);
-    if successor.map_or_else(|| !is_same_program(&old.template.container, container), |it| it.cache) {
+    let (container, name, target) = (&new.template.container, &old.name, &mount.target);
+    let successor = container.mount_at(target);
+    let takes_its_place = prune && successor.is_some();
+    if successor.is_some_and(|it| it.cache)
+        || !(takes_its_place || is_same_program(&old.template.container, container))
+    {
         return None;
     }
-    let (ServiceSpec { name, .. }, target) = (old, &mount.target);
     let mut mounts = stack.services.iter().flat_map(|spec| &spec.template.container.mounts);
     let is_kept = mounts.any(|other| other.source == mount.source);
-    let is_directory = successor.is_some_and(|it| it.writable_path().is_some());
-    let (data, advice) = match (&mount.source, mount.writable_path()) {
-        (MountSource::Anonymous, _) => ("an anonymous volume".to_owned(), format!("keep the name {name}")),
-        (MountSource::Volume(volume), _) if !is_kept => {
+    let has_it = container.mounts.iter().any(|own| own.source == mount.source && !own.read_only)
+        || mount.writable_path().is_some_and(|path| container.uses_directory(path));
+    let (data, advice) = match &mount.source {
+        MountSource::Anonymous => ("an anonymous volume".to_owned(), format!("keep the name {name}")),
+        // The managers refuse a second writer of a named volume themselves.
+        MountSource::Bind(_) | MountSource::Remote { .. } if has_it && !prune => {
+            let message =
+                format!("services {name} and {} would both write to {target}: add --prune", new.name);
+            return Some(Refusal { volume: None, message });
+        }
+        _ if has_it || is_kept => return None,
+        MountSource::Volume(volume) | MountSource::Remote { name: volume, .. } => {
             (format!("volume {volume}"), format!("mount a volume with `name: {volume}`"))
         }
-        // Once the old service is removed, the managers place the new one on the directory's node.
-        (_, Some(path)) if is_directory && !prune && container.uses_directory(path) => {
-            (format!("directory {path}"), "add --prune".to_owned())
-        }
-        (_, Some(path)) if !is_directory && !is_kept => {
-            (format!("directory {path}"), format!("mount {path}"))
-        }
-        _ => return None,
+        MountSource::Bind(path) => (format!("directory {path}"), format!("mount {path}")),
+        MountSource::Tmpfs(_) | MountSource::DockerApi => return None,
     };
     let volume = successor.and_then(Mount::exclusive_volume).map(str::to_owned);
     let message = format!(

@@ -119,6 +119,7 @@ pub(super) async fn run(
     if quotas.excess(&plan, &present, &going).is_some() {
         going = surplus().collect();
     }
+    super::data::check_early_removals(&client, &going).await?;
     ask_ahead(&client, &plan, &present, quotas.excess(&plan, &present, &going)).await?;
     let mut pruned: Vec<String> = going.iter().map(|old| old.spec.name.clone()).collect();
     for old in going {
@@ -495,7 +496,10 @@ fn shares_data(one: &ServiceSpec, other: &ServiceSpec) -> bool {
                 MountSource::Anonymous | MountSource::Tmpfs(_) | MountSource::DockerApi
             )
     };
-    own.iter().filter(writes).any(|own| others.iter().filter(writes).any(|other| other.source == own.source))
+    own.iter().filter(writes).any(|own| {
+        own.writable_path().is_some_and(|path| other.template.container.uses_directory(path))
+            || others.iter().filter(writes).any(|other| other.source == own.source)
+    })
 }
 
 /// Waits for a job, which is the last of the targets, and for those of them that it needs.

@@ -146,6 +146,34 @@ fn external_volume_is_not_created_on_further_nodes() {
 }
 
 #[test]
+fn replicas_that_share_an_external_volume_run_where_it_is() {
+    let (mut world, nodes) = with_nodes(420, 3);
+    has(&mut world, nodes[1], &["data"]);
+    let mut service =
+        ServiceSpec { external_volumes: ["data".to_owned()].into(), ..mounting("web", 3, "data") };
+    service.template.container.mounts[0].shared = true;
+    create(&mut world, service);
+    assert_eq!(active(&world, "web").map(|task| task.node).collect::<Vec<_>>(), [Some(nodes[1]); 3]);
+}
+
+#[test]
+fn storage_is_not_replaced_by_a_new_plugin_volume_or_an_anonymous_one() {
+    let plugin =
+        |name: &str| MountSource::Remote { name: name.into(), driver: "ceph".into(), options: [].into() };
+    for (before, after, advice) in [
+        (plugin("old"), plugin("new"), "set-home new"),
+        (MountSource::Bind("/srv/db".into()), MountSource::Anonymous, "--movable"),
+    ] {
+        let (mut world, _) = with_nodes(421, 1);
+        let mut service = mounting("db", 1, "data");
+        service.template.container.mounts[0].source = before;
+        create(&mut world, service);
+        let refusal = update(&mut world, "db", |spec| spec.template.container.mounts[0].source = after);
+        assert!(told(&refusal.expect_err(advice)).contains(advice));
+    }
+}
+
+#[test]
 fn removed_node_s_copy_is_not_given_up_by_redeploying() {
     let (mut world, nodes) = with_nodes(407, 2);
     let mut service = mounting("db", 2, "data");
@@ -251,6 +279,16 @@ fn renamed_volume_is_refused_until_it_is_confirmed() {
         has(&mut world, node, &["data", "rows"]);
         assert_eq!(nodes_of(&world, "db"), [node].into());
     }
+}
+
+#[test]
+fn volume_that_is_renamed_together_with_its_path_is_refused() {
+    let (mut world, _) = with_db(422);
+    let refusal = update(&mut world, "db", |spec| {
+        let mount = &mut spec.template.container.mounts[0];
+        (mount.source, mount.target) = (MountSource::Volume("new".into()), "/elsewhere".into());
+    });
+    assert!(told(&refusal.expect_err("it would start empty")).contains("set-home new"));
 }
 
 #[test]
