@@ -14,7 +14,7 @@ use tests::fixture::{self, Sandbox};
 use tests::hosts::Host;
 
 /// The releases that have a directory written by `cargo xtask fixture`.
-const RELEASES: [&str; 1] = ["0.3.0"];
+const RELEASES: [&str; 2] = ["0.3.0", "0.4.0"];
 
 /// Returns a sandbox for the fixture of a release, and the output that the release printed.
 fn open<'a>(release: &str, host: Option<&'a Host>) -> (Sandbox<'a>, Value) {
