@@ -142,6 +142,8 @@ impl Stage {
         let ours = timed(|| ctl.ok(&["volume", "restore", name, "--confirm", name]))?;
         fs::remove_dir_all(target)?;
         ctl.ok(&["service", "rm", name])?;
+        // A volume that disappears behind the managers' back would hold the next round's database.
+        ctl.ok(&["volume", "rm", name, "--confirm", name])?;
         self.remove_volumes(name)?;
         let restored = Figure::new(&format!("{:.1} GB restored in", bytes / 1e9), ours);
         figures.extend([
