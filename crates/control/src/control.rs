@@ -227,6 +227,7 @@ impl Control {
             wait_for_budget: BTreeSet::new(),
             advanced: BTreeSet::new(),
             placed_with_volumes: BTreeSet::new(),
+            placed_with_directories: BTreeSet::new(),
         };
         while let Some(id) = self.tokens.pop_first() {
             reap::token(&mut pass, id);
@@ -347,9 +348,7 @@ impl Control {
             // One that is gone may have had some.
             let has_volumes = |id: &ServiceId| {
                 self.soft.waiting_for_home.contains(id)
-                    || store
-                        .service(*id)
-                        .is_none_or(|it| it.spec.template.container.volume_names().next().is_some())
+                    || store.service(*id).is_none_or(|it| !it.spec.template.container.mounts.is_empty())
             };
             if self.services.keys().chain(self.slots.iter().map(|(service, _)| service)).any(has_volumes) {
                 let waiting = std::mem::take(&mut self.soft.waiting_for_home);

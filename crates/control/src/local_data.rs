@@ -80,8 +80,7 @@ pub(crate) fn first_slot(store: &Store, service: &Service) -> Slot {
 /// The pin of a slot, or of the hook, whose next container is made from `template`.
 pub(crate) fn pin(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<Pin> {
     if service.job.is_some() && !service.spec.movable && matches!(slot, Slot::Replica(_)) {
-        let (node, data) = shared_directory(store, service, template)?;
-        return Some(Pin { node, data, service: service.spec.name.clone() });
+        return shared_directory(store, service, template);
     }
     if !service.spec.is_pinned_by_data() || planted::is(Bug::LocalDataIgnored) {
         return None;
@@ -101,8 +100,10 @@ pub(crate) fn pin(store: &Store, service: &Service, template: &TaskTemplate, slo
                 (earlier.node?, data.filter(|data| matches!(data, LocalData::Directory(_)))?)
             }
         },
-        None => former_directory(store, service, template)
-            .or_else(|| shared_directory(store, service, template))?,
+        None => match former_directory(store, service, template) {
+            Some(found) => found,
+            None => return shared_directory(store, service, template),
+        },
     };
     Some(Pin { node, data, service: service.spec.name.clone() })
 }
@@ -121,31 +122,36 @@ fn former_directory(
     })
 }
 
-/// The directory that `template` shares with a pinned replica of its stack, with its node: in Compose
-/// they have the same files. A new replica also follows a job, which may have prepared those files.
-fn shared_directory(
-    store: &Store,
-    service: &Service,
-    template: &TaskTemplate,
-) -> Option<(NodeId, LocalData)> {
-    let mounts = &template.container.mounts;
-    let has_directory =
-        |it: &Mount| matches!(it.source, MountSource::Bind(_)) || it.writable_path().is_some();
-    let stack = service.spec.labels.get(NAMESPACE).filter(|_| mounts.iter().any(has_directory))?;
-    let is_followed = |other: &&Service| {
-        let is_first_job = other.job.is_some() && service.job.is_none() && other.spec.mode != Mode::Global;
-        (other.id != service.id && other.spec.labels.get(NAMESPACE) == Some(stack))
-            && (other.spec.is_pinned_by_data() || is_first_job)
-    };
-    let found = store.services().filter(is_followed).filter_map(|other| {
+/// The stack of a service whose template mounts a directory of its node.
+pub(crate) fn stack_with_directory<'s>(service: &'s Service, template: &TaskTemplate) -> Option<&'s String> {
+    let is_directory = |it: &Mount| matches!(it.source, MountSource::Bind(_)) || it.writable_path().is_some();
+    service.spec.labels.get(NAMESPACE).filter(|_| template.container.mounts.iter().any(is_directory))
+}
+
+/// Whether a service starts where `other` has a directory that both mount: in Compose they have the
+/// same files. A replica also follows a job, which may have prepared those files.
+pub(crate) fn follows(service: &Service, other: &Service) -> bool {
+    let stack = service.spec.labels.get(NAMESPACE);
+    let is_first_job = other.job.is_some() && service.job.is_none() && other.spec.mode != Mode::Global;
+    (other.id != service.id && stack.is_some() && other.spec.labels.get(NAMESPACE) == stack)
+        && (other.spec.is_pinned_by_data() || is_first_job)
+}
+
+/// The pin to a directory that `template` shares with a service that it [`follows`].
+fn shared_directory(store: &Store, service: &Service, template: &TaskTemplate) -> Option<Pin> {
+    stack_with_directory(service, template)?;
+    let found = store.services().filter(|other| follows(service, other)).filter_map(|other| {
         let placed = store.replicas_of_service(other.id).filter(|it| it.has_run() || it.is_active());
         let task = placed.filter(|it| it.node.is_some()).max_by_key(|it| (it.has_run(), it.created))?;
         let node = store.node(task.node?).filter(|node| template.placement.admits(node))?;
         let mut directories = other.template_of(task.template)?.container.local_directories(task.storage());
         let directory = directories.find(|path| template.container.uses_directory(path))?;
-        Some((other.job.is_some(), node.id, directory))
+        Some((other.job.is_some(), node.id, directory, &other.spec.name))
     });
-    found.min().map(|(_, node, directory)| (node, LocalData::Directory(directory.to_owned())))
+    let (_, node, directory, owner) = found.min()?;
+    // A job cannot be updated; it is freed together with the replica that it follows.
+    let service = if service.job.is_some() { owner } else { &service.spec.name };
+    Some(Pin { node, data: LocalData::Directory(directory.to_owned()), service: service.clone() })
 }
 
 /// The node that has the anonymous volumes of a slot. A replica that is not pinned prefers it.
@@ -239,8 +245,8 @@ pub(crate) fn abandoned_by(
 
 /// Why a service cannot follow a named volume to another node.
 pub fn prevents_move(store: &Store, service: &Service) -> Option<String> {
-    let Pin { node, data, service } =
-        pin(store, service, &service.spec.template, first_slot(store, service))?;
+    let Pin { node, data, service } = pin(store, service, &service.spec.template, first_slot(store, service))
+        .filter(|_| service.job.is_none())?;
     store.node(node).filter(|node| node.state == NodeState::Ready).map(|node| {
         format!(
             "service {service} also keeps data in {data} on node {}, which would not move; copy the data \

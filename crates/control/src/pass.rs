@@ -127,6 +127,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) advanced: BTreeSet<ServiceId>,
     /// Services of which this plan has placed a task with a volume.
     pub(crate) placed_with_volumes: BTreeSet<ServiceId>,
+    /// Jobs and single replicas of stacks that this plan has placed with a directory of their node.
+    pub(crate) placed_with_directories: BTreeSet<ServiceId>,
     /// The slots of each service's canaries: each slot asks several times.
     pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<Slot>>>,
     /// Whether a service's release waits for that of another one: each slot asks as well.
@@ -480,7 +482,11 @@ impl Pass<'_> {
         let has_volumes =
             template.container.volumes().next().is_some() && matches!(fill.slot, Slot::Replica(_));
         // The state does not show yet where this plan has put the others.
-        if has_volumes && matches!(home, Home::Open { .. }) && self.has_placed_beside(fill.service, template)
+        let has_directory = local_data::stack_with_directory(fill.service, template).is_some()
+            && (fill.service.job.is_some() || fill.service.spec.is_pinned_by_data());
+        if matches!(home, Home::Open { .. })
+            && ((has_volumes && self.has_placed_beside(fill.service, template))
+                || (has_directory && self.has_placed_its_directory(fill.service, template)))
         {
             self.wake(self.now, Key::Slot(fill.service.id, fill.slot));
             let message = "waits until the other users of its volumes have their node".to_owned();
@@ -495,6 +501,7 @@ impl Pass<'_> {
         let is_job_with_volume =
             fill.service.job.is_some() && template.container.volume_names().next().is_some();
         self.placed_with_volumes.extend((has_volumes || is_job_with_volume).then_some(fill.service.id));
+        self.placed_with_directories.extend(has_directory.then_some(fill.service.id));
         standby::count_again(self, fill.service);
         Ok(place)
     }
@@ -527,6 +534,14 @@ impl Pass<'_> {
         let is_common = |volume| home::is_common(store, service, template, volume);
         (placed.contains(&service.id) && template.container.volumes().any(is_common))
             || home::group(store, service)[1..].iter().any(|other| placed.contains(&other.id))
+    }
+
+    /// Whether this plan has placed a service of the stack that writes to a directory of this template.
+    fn has_placed_its_directory(&self, service: &Service, template: &TaskTemplate) -> bool {
+        let placed = self.placed_with_directories.iter().filter_map(|id| self.store.service(*id));
+        let followed = placed.filter(|other| local_data::follows(service, other));
+        let mounts = followed.flat_map(|other| &other.spec.template.container.mounts);
+        mounts.filter_map(|mount| mount.writable_path()).any(|path| template.container.uses_directory(path))
     }
 
     /// As [`place`](Self::place), where nothing is waited for but a node.
