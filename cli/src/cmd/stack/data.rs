@@ -141,10 +141,13 @@ fn left_behind(
 ) -> Option<Refusal> {
     let (container, name, target) = (&new.template.container, &old.name, &mount.target);
     let successor = container.mount_at(target);
-    let takes_its_place = prune && successor.is_some();
-    if successor.is_some_and(|it| it.cache)
-        || !(takes_its_place || is_same_program(&old.template.container, container))
-    {
+    let is_same = is_same_program(&old.template.container, container);
+    let is_renamed = match successor {
+        Some(successor) => !successor.cache && (prune || is_same),
+        // One image often serves several roles, of which only some mount the data.
+        None => is_same && old.template.container.mount_at(target).is_none(),
+    };
+    if !is_renamed {
         return None;
     }
     let mut mounts = stack.services.iter().flat_map(|spec| &spec.template.container.mounts);

@@ -290,6 +290,11 @@ impl Present {
                         "service {name} gets volume {new} at {target}; its data and their backup schedule stay \
                          with volume {left}. To go on with them, give the volume `name: {left}` in the files"
                     ),
+                    // A service that exists keeps its named volume.
+                    (Volume(left), Anonymous) if self.service(name).is_none() => format!(
+                        "service {name} gets an anonymous volume at {target}; its data stays in volume {left}. \
+                         To keep using it, name the mount and give the volume `name: {left}` in the files"
+                    ),
                     // Also by `driver_opts` that come or go, under the same name.
                     (Volume(left), Bind(path)) => format!(
                         "service {name} gets directory {path} at {target}; its data and their backup schedule \
