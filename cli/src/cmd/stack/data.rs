@@ -62,7 +62,7 @@ pub(super) async fn legacy_volumes(
 
 /// # Errors
 /// One of these services, which the deployment removes before the others have proved good, has an
-/// anonymous volume: a rollback would create the service anew, with an empty one.
+/// anonymous volume: a rollback would recreate the service with an empty volume.
 pub(super) async fn check_early_removals(client: &Client, services: &[&Service]) -> Result<(), Failure> {
     for service in services {
         let data = data_of(client, service).await?;
