@@ -38,6 +38,7 @@ mod places;
 mod predecessor;
 mod product;
 mod raw;
+mod replaced_data;
 mod routing;
 mod share;
 mod signalled;

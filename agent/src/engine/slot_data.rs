@@ -20,9 +20,6 @@ impl Engine {
     /// Refuses a container that would start on an empty volume, or in the bare mount point of a
     /// network file system.
     pub(super) async fn has_slot_data(&self, request: &ContainerRequest) -> Result<(), EngineError> {
-        if !request.data.is_required {
-            return Ok(());
-        }
         let missing = |fault: String| {
             let service = request.labels.get(SERVICE_NAME).map(String::as_str).unwrap_or_default();
             let message = format!(
@@ -31,6 +28,12 @@ impl Engine {
             );
             EngineError { kind: EngineErrorKind::MountMissing, message }
         };
+        if let Some(fault) = self.replaced_data(request).await? {
+            return Err(missing(fault));
+        }
+        if !request.data.is_required {
+            return Ok(());
+        }
         for (target, name) in &request.data.storage.volumes {
             let client = self.client().await.map_err(|error| sorted(Doing::Create, &error))?;
             match client.inspect_volume(name).await.map_err(|error| sorted(Doing::Use, &error)) {

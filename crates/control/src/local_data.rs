@@ -12,7 +12,7 @@ use model::{
     policy::places::clean,
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     stack::NAMESPACE,
-    storage::{FormerHome, LocalData, SlotData, Storage},
+    storage::{FormerHome, LocalData, PreviousRun, SlotData, Storage},
     task::Task,
 };
 use planted::Bug;
@@ -289,5 +289,14 @@ pub(crate) fn inherited(store: &Store, service: &Service, task: &Task, slot: Slo
     });
     let storage = storage.unwrap_or_default();
     let is_required = service.spec.protects_local_data() && !storage.is_empty();
-    SlotData { storage, is_required, ..SlotData::default() }
+    let released = last.filter(|last| last.template != task.template && service.spec.protects_local_data());
+    let previous = released.and_then(|last| previous_run(service, last));
+    SlotData { storage, is_required, previous, ..SlotData::default() }
+}
+
+fn previous_run(service: &Service, last: &Task) -> Option<Box<PreviousRun>> {
+    let mounts = &service.template_of(last.template)?.container.mounts;
+    let mounts: Vec<Mount> = mounts.iter().filter(|mount| mount.holds_data()).cloned().collect();
+    let has_data = !mounts.is_empty() || !last.storage().volumes.is_empty();
+    has_data.then(|| Box::new(PreviousRun { image: last.observed.image.to_string(), mounts }))
 }

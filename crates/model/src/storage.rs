@@ -97,6 +97,20 @@ pub struct SlotData {
     pub overlaps: bool,
     /// The task is a hook that never runs beside a replica of its service on the node.
     pub is_exclusive: bool,
+    /// Set until the first container of a new release has run, if the slot's data is protected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Box<PreviousRun>>,
+}
+
+/// Where the previous release of a single replica had its data. Only the agent can tell whether the
+/// next container finds that data, because only the node knows images and directories.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PreviousRun {
+    /// The engine's id of the image.
+    pub image: String,
+    /// The mounts that [hold data](Mount::holds_data).
+    pub mounts: Vec<Mount>,
 }
 
 impl SlotData {
@@ -152,6 +166,12 @@ impl Mount {
         };
         let is_system = SYSTEM_PATHS.iter().any(|system| is_under(&clean(path), system));
         (!self.read_only && !is_system && !path.ends_with(".sock")).then_some(path)
+    }
+
+    /// Whether the container writes to a named volume or a directory through this mount.
+    pub fn holds_data(&self) -> bool {
+        let is_volume = matches!(self.source, MountSource::Volume(_)) || self.is_remote_share();
+        !self.cache && ((is_volume && !self.read_only) || self.writable_path().is_some())
     }
 
     /// Whether this is a volume whose driver mounts the same files on every node.

@@ -13,14 +13,16 @@ use tests::wait;
 use super::{PATIENCE, Site};
 
 const WITH_VOLUME: &str = "orch/with-volume:1";
+const WITH_MOVED_VOLUME: &str = "orch/with-volume:2";
 
-/// Loads an image of the mimic that declares `VOLUME /data`.
+/// Loads images of the mimic that declare `VOLUME /data` and `VOLUME /moved`.
 fn load_image(cluster: &Cluster) {
     let (work, archive) = (cluster.dir().join("image"), cluster.dir().join("with-volume.tar"));
     fs::create_dir_all(work.join("root")).unwrap();
     fs::copy(mimic_binary().unwrap(), work.join("root/mimic")).unwrap();
-    let config = json!({ "Entrypoint": ["/mimic"], "Volumes": { "/data": {} } });
-    archive_of(&work, &[json!({ "name": WITH_VOLUME, "config": config })], &archive).unwrap();
+    let images = [(WITH_VOLUME, "/data"), (WITH_MOVED_VOLUME, "/moved")]
+        .map(|(name, path)| json!({ "name": name, "config": { "Entrypoint": ["/mimic"], "Volumes": { path: {} } } }));
+    archive_of(&work, &images, &archive).unwrap();
     cluster.load(&archive).unwrap();
 }
 
@@ -77,6 +79,32 @@ fn an_image_volume_and_the_host_name_outlive_crashes_and_releases() {
     assert_eq!(site.ids("db"), Vec::<String>::new());
     site.ok(&["service", "update", "--detach", "--movable", "db"]);
     site.cluster.wait_one_per_slot("db", 1, PATIENCE).unwrap();
+}
+
+#[test]
+fn a_release_does_not_put_empty_storage_in_place_of_data() {
+    let Some(site) = Site::start("replaced data") else { return };
+    load_image(&site.cluster);
+    let [full, empty] = ["full", "empty"].map(|name| {
+        fs::create_dir_all(site.cluster.dir().join(name)).unwrap();
+        format!("type=bind,src={},dst=/data", site.cluster.dir().join(name).display())
+    });
+    fs::write(site.cluster.dir().join("full/rows"), "row 1").unwrap();
+    let cases: [(&str, &[&str], &[&str]); 4] = [
+        ("unmounted", &["--mount", "src=rows,dst=/data"], &["--mount-rm", "/data"]),
+        ("moved", &[], &["--image", WITH_MOVED_VOLUME]),
+        ("moved-named", &["--mount", "src=named,dst=/data"], &["--image", WITH_MOVED_VOLUME]),
+        ("elsewhere", &["--mount", &full], &["--mount-add", &empty]),
+    ];
+    for (name, mounts, change) in cases {
+        let create = ["service", "create", "--name", name, "--update-monitor", "0s"];
+        site.ok(&[&create[..], mounts, &[WITH_VOLUME]].concat());
+        let update = ["service", "update", "--update-failure-action", "rollback", name];
+        let refused = site.cluster.ctl().say(&[&update[..], change].concat());
+        assert!(refused.code != 0 && refused.all().contains("--movable"), "{name}: {}", refused.all());
+        site.cluster.wait_healthy(name, 1, PATIENCE).unwrap();
+        site.ok(&[&update[..], change, &["--movable"]].concat());
+    }
 }
 
 #[test]
