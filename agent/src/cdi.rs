@@ -230,7 +230,7 @@ fn read(path: &PathBuf) -> io::Result<Specification> {
     let devices = read.devices.iter().map(|device| format!("{}={}", read.kind, device.name));
     let facts = Facts { devices: devices.take(MAX_DEVICES).collect(), ..Facts::default() };
     match validate_facts(&facts).into_iter().find(|problem| problem.path == "facts.devices") {
-        Some(problem) => Err(io::Error::other(problem.message)),
+        Some(problem) => Err(io::Error::other(problem.message.to_string())),
         None => Ok(read),
     }
 }
@@ -260,6 +260,7 @@ fn distinct(mut devices: Vec<(String, Needs)>) -> Vec<(String, Needs)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::message;
 
     fn devices(files: &[(&str, &str)]) -> (tempfile::TempDir, Devices) {
         let directory = tempfile::tempdir().unwrap();
@@ -345,7 +346,12 @@ devices:
         assert!(problems[0].contains("a.json is not used") && problems[1].contains("b.json"), "{problems:?}");
         assert_eq!(devices.len(), 3);
         assert_eq!(
-            validate_facts(&Facts { hostname: "h".into(), devices, problems, ..Facts::default() }),
+            validate_facts(&Facts {
+                hostname: "h".into(),
+                devices,
+                problems: problems.iter().map(|detail| message!(DeviceProblem { detail })).collect(),
+                ..Facts::default()
+            }),
             []
         );
     }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use agent_core::event::{Event, Part};
-use model::node::{FULL_DISK, Facts};
+use model::{message, node::Facts, status::Message};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
 
 use crate::{
@@ -137,7 +137,7 @@ pub async fn watch(
     (state, engine): (PathBuf, Engine),
     events: mpsc::Sender<Event>,
 ) {
-    let mut told = BTreeMap::<Part, Vec<String>>::new();
+    let mut told = BTreeMap::<Part, Vec<Message>>::new();
     // The first at once: the managers forget what the agent before has said.
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -157,7 +157,10 @@ pub async fn watch(
             let full = [full_disk("agent", &state), of_engine, read_only(&state)].into_iter().flatten();
             let (devices, wrong) = devices.as_ref().map(Devices::list).unwrap_or_default();
             let mesh = address.advertised(before);
-            let unknown = address.problem(mesh.as_deref()).into_iter().collect();
+            let wrong = Vec::from_iter(wrong.iter().map(|detail| message!(DeviceProblem { detail })));
+            let unknown = Vec::from_iter(
+                address.problem(mesh.as_deref()).map(|detail| message!(AddressProblem { detail })),
+            );
             (devices, mesh, [(Part::Devices, wrong), (Part::Disks, full.collect()), (Part::Address, unknown)])
         };
         let Ok((devices, mesh, problems)) = tokio::task::spawn_blocking(look).await else { continue };
@@ -179,7 +182,7 @@ pub async fn watch(
 
 /// What a directory's disk lacks, if it is next to full. Without figures: they would change at
 /// every look.
-fn full_disk(whose: &str, directory: &Path) -> Option<String> {
+fn full_disk(whose: &str, directory: &Path) -> Option<Message> {
     let disk = rustix::fs::statvfs(directory).ok()?;
     // File systems that have no limit count none.
     let lacks = if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FEW_BYTES {
@@ -189,14 +192,15 @@ fn full_disk(whose: &str, directory: &Path) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("{FULL_DISK}{whose} {lacks}"))
+    Some(message!(DiskFull { owner: whose, detail: lacks }))
 }
 
 /// That the file system of the agent's directory takes no writes, as after an error of its disk.
 /// The flags of its mount need not say so. Nothing is written.
-fn read_only(directory: &Path) -> Option<String> {
+fn read_only(directory: &Path) -> Option<Message> {
     let error = File::options().write(true).open(directory.join(identity::FILE)).err()?;
-    (error.kind() == ErrorKind::ReadOnlyFilesystem).then(|| format!("{FULL_DISK}agent is read-only"))
+    (error.kind() == ErrorKind::ReadOnlyFilesystem)
+        .then(|| message!(DiskFull { owner: "agent", detail: "is read-only" }))
 }
 
 /// The address that this machine has towards another: connecting a datagram socket sends nothing.

@@ -17,6 +17,7 @@ use anyhow::{Context, Result, bail};
 use mesh::control::{AgentFrame, MeshConfig, MeshFrame, ServiceStats, TaskStats};
 use model::{
     id::{NodeId, TaskId},
+    message,
     route::ServiceRoute,
     session::Seen,
     traffic::ServiceCounts,
@@ -59,8 +60,6 @@ const MAX_COUNTED: usize = 4_096;
 const NEW: Duration = Duration::from_secs(3600);
 /// A mesh that is asked to end lets connections finish for a minute at most.
 const END: Duration = Duration::from_secs(70);
-const OUTDATED: &str = "the mesh process goes on with its former settings and program, because a new one \
-                        did not start; the agent's log says why. Mend agent.toml and restart the agent";
 
 /// What the core wants of the mesh.
 #[derive(Debug)]
@@ -103,7 +102,7 @@ pub async fn keep(
             Err(error) => {
                 let error = format!("{error:#}");
                 tracing::error!(error, "the mesh does not start; no traffic is balanced here");
-                let problems = vec![format!("the mesh process does not start: {error}")];
+                let problems = vec![message!(ProxyDoesNotStart { detail: error })];
                 drop(events.send(Event::Problems { of: Part::Mesh, problems }).await);
                 sleep(pause).await;
                 pause = (pause * 2).min(AGAIN_MOST);
@@ -184,7 +183,7 @@ impl Keeper {
                 Ok((stream, hello)) if hello.is(&wanted) => return Ok(Some(stream)),
                 // A mistake in the settings must not leave the one that serves without new routes.
                 Ok((stream, hello)) if is_over && hello.version == VERSION => {
-                    tracing::error!("{OUTDATED}");
+                    tracing::error!("{}", message!(ProxyOutdated));
                     self.outdated = true;
                     return Ok(Some(stream));
                 }
@@ -331,7 +330,7 @@ impl Keeper {
     async fn hear(&mut self, frame: MeshFrame, events: &mpsc::Sender<Event>) -> Result<()> {
         let event = match frame {
             MeshFrame::Problems(mut problems) => {
-                problems.extend(self.outdated.then(|| OUTDATED.to_owned()));
+                problems.extend(self.outdated.then(|| message!(ProxyOutdated)));
                 Event::Problems { of: Part::Mesh, problems }
             }
             MeshFrame::Applied { number, version, .. } => {

@@ -339,7 +339,7 @@ fn a_container_beyond_its_memory_is_restarted_and_its_end_is_remembered_in_words
         record.observed.exit.clone().unwrap()
     });
     let exit = ends.find(|exit| exit.oom).expect("one memory kill of five is seen");
-    assert_eq!(exit.message, "killed by the kernel: out of memory, its limit is 64 MiB");
+    assert_eq!(exit.message.as_str(), "killed by the kernel: out of memory, its limit is 64 MiB");
 }
 
 #[test]

@@ -6,10 +6,11 @@
 use std::{fmt, io};
 
 use model::{
+    message,
     request::{ApiError, ErrorCode},
+    status::{Message, ReasonCode},
     validate::Problem,
 };
-use serde::Serialize;
 
 /// An exit code of `orchctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,20 +46,39 @@ pub struct Failure {
     pub problems: Vec<Problem>,
     /// The API's word, where it was the API that refused.
     pub api: Option<ErrorCode>,
+    /// The reason, for programs; empty for a fault in the command line or on this machine.
+    pub reason: Message,
 }
 
 impl Failure {
     /// A failure without details.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), problems: Vec::new(), api: None }
+        Self { code, message: message.into(), problems: Vec::new(), api: None, reason: Message::NONE }
     }
 
-    /// Whether it speaks of something with this name, and not only of a longer one.
+    /// Whether a field of the reason, or of one of the problems, names an object.
     pub fn names(&self, name: &str) -> bool {
-        let text = self.to_string();
         let goes_on = |letter: char| letter.is_alphanumeric() || "-_=".contains(letter);
-        text.match_indices(name)
-            .any(|(at, _)| !text[..at].ends_with(goes_on) && !text[at + name.len()..].starts_with(goes_on))
+        let is_word = |text: &str, at: usize| {
+            !text[..at].ends_with(goes_on) && !text[at + name.len()..].starts_with(goes_on)
+        };
+        self.values().iter().any(|text| text.match_indices(name).any(|(at, _)| is_word(text, at)))
+    }
+
+    /// The values of the fields of the reason and of the problems.
+    pub fn values(&self) -> Vec<String> {
+        let problems = self.problems.iter().flat_map(|problem| problem.with_path().values());
+        self.reason.values().into_iter().chain(problems).collect()
+    }
+
+    /// Whether this reason is in the failure or in one of its problems.
+    pub fn has(&self, code: ReasonCode) -> bool {
+        self.reason.has(code) || self.problems.iter().any(|problem| problem.message.has(code))
+    }
+
+    /// A failure with a reason.
+    pub fn of(code: Code, reason: Message) -> Self {
+        Self { reason: reason.clone(), ..Self::new(code, reason.to_string()) }
     }
 
     /// A failure that no other code describes.
@@ -84,16 +104,16 @@ impl Failure {
 
     /// The failure as the one JSON document of `--json`.
     pub fn to_json(&self) -> serde_json::Value {
-        #[derive(Serialize)]
-        struct Document<'a> {
-            exit: u8,
-            code: Option<ErrorCode>,
-            message: &'a str,
-            problems: &'a [Problem],
-        }
-        let document =
-            Document { exit: self.code.0, code: self.api, message: &self.message, problems: &self.problems };
-        serde_json::json!({ "error": document })
+        let reason = match self.reason.some() {
+            Some(reason) => reason.clone(),
+            None if self.code == Code::INVALID => message!(InvalidUsage),
+            None => message!(CommandFailed),
+        };
+        let mut error = serde_json::json!({ "exit": self.code.0, "code": self.api, "metadata": {}, "problems": self.problems });
+        let fields = serde_json::json!(reason).as_object().cloned().unwrap_or_default();
+        fields.into_iter().for_each(|(name, value)| error[name] = value);
+        error["message"] = self.message.as_str().into();
+        serde_json::json!({ "error": error })
     }
 }
 
@@ -142,7 +162,7 @@ impl std::error::Error for Failure {}
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        let mut message = error.message;
+        let mut message = error.message.to_string();
         match error.code {
             ErrorCode::NotLeader => {
                 message.push_str("\nno manager can decide right now (no leader or no quorum); reads still work with --stale");
@@ -155,7 +175,13 @@ impl From<ApiError> for Failure {
             }
             _ => {}
         }
-        Self { code: Code(error.code.exit_code()), message, problems: error.problems, api: Some(error.code) }
+        Self {
+            code: Code(error.code.exit_code()),
+            message,
+            problems: error.problems,
+            api: Some(error.code),
+            reason: error.message,
+        }
     }
 }
 
@@ -165,7 +191,13 @@ impl From<Vec<Problem>> for Failure {
             [only] => only.to_string(),
             _ => format!("{} problems:", problems.len()),
         };
-        Self { code: Code::INVALID, message, problems, api: Some(ErrorCode::Invalid) }
+        Self {
+            code: Code::INVALID,
+            message,
+            reason: ApiError::from(problems.clone()).message,
+            problems,
+            api: Some(ErrorCode::Invalid),
+        }
     }
 }
 
@@ -184,7 +216,7 @@ mod tests {
     use super::*;
 
     fn problem(path: &str) -> Problem {
-        Problem { path: path.into(), message: "is wrong".into() }
+        Problem { path: path.into(), message: message!(LoggedError { detail: "is wrong" }) }
     }
 
     #[test]
@@ -197,7 +229,7 @@ mod tests {
 
     #[test]
     fn each_refusal_has_the_exit_code_that_scripts_branch_on() {
-        let exit = |code| Failure::from(ApiError::new(code, "x")).code.0;
+        let exit = |code| Failure::from(ApiError::new(code, message!(LoggedError { detail: "x" }))).code.0;
         let expected = [
             (ErrorCode::Invalid, 2),
             (ErrorCode::NotFound, 1),
@@ -216,9 +248,13 @@ mod tests {
 
     #[test]
     fn without_a_quorum_the_message_points_to_stale_reads() {
-        let failure = Failure::from(ApiError::new(ErrorCode::NotLeader, "no leader"));
+        let failure =
+            Failure::from(ApiError::new(ErrorCode::NotLeader, message!(LoggedError { detail: "no leader" })));
         assert!(failure.to_string().contains("--stale"), "{failure}");
-        let other = Failure::from(ApiError::new(ErrorCode::Unavailable, "the issuer is away"));
+        let other = Failure::from(ApiError::new(
+            ErrorCode::Unavailable,
+            message!(LoggedError { detail: "the issuer is away" }),
+        ));
         assert_eq!(other.to_string(), "the issuer is away");
     }
 }

@@ -18,6 +18,7 @@ use model::{
     command::Answer,
     id::MemberId,
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, ExecEnd, ReenrolRequest, Reply, Request, Response, Successor},
     sealed::Clear,
     session::ManagerMessage,
@@ -261,8 +262,7 @@ impl CoreLoop {
         };
         let about = model::audit::about::about(&request);
         if let Some(member) = unshown {
-            let message =
-                format!("manager {member} speaks for {identity} and shows no certificate of that one");
+            let message = message!(ForwardedIdentityUnproven { member, identity });
             let error = ApiError::new(ErrorCode::Denied, message);
             self.replies.insert(handle, sink);
             let identity = Identity::Manager(member);
@@ -331,10 +331,7 @@ impl CoreLoop {
         self.sockets.spawn(async move {
             let event = match (reach::ask(&address, &fingerprint).await, asked) {
                 (Err(why), Event::Request { handle, identity, request_id, origin, .. }) => {
-                    let message = format!(
-                        "the managers cannot reach {address}, where this one says that it is: {why}. Name an address that they \
-                         reach (--address HOST:PORT), and open its port"
-                    );
+                    let message = message!(JoinerUnreachable { address, detail: why });
                     let error = ApiError::new(ErrorCode::Invalid, message);
                     Event::Refused { handle, identity, request_id, origin, about, error }
                 }
@@ -384,7 +381,7 @@ impl CoreLoop {
             return Ok((Identity::Anonymous, reenrol));
         }
         if !matches!(identity, Identity::Anonymous | Identity::Node(_)) {
-            let message = format!("{identity} cannot re-enrol: that is for nodes");
+            let message = message!(ReenrolNotNode { identity });
             return Err(ApiError::new(ErrorCode::Denied, message));
         }
         edge::verify_reenrol(&self.manager, reenrol)
@@ -413,7 +410,7 @@ impl CoreLoop {
     /// The authority that takes the present one's place if the request is admitted.
     fn successor(&mut self) -> Result<Successor, ApiError> {
         let made = self.authority()?.successor(now(self.origin).wall);
-        let (next, bridge) = made.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+        let (next, bridge) = made.map_err(|error| ApiError::internal(error.to_string()))?;
         let (certificate, key) = (next.certificate_pem().to_owned(), Clear::new(next.key_pem()));
         Ok(Successor { certificate, bridge, key })
     }
@@ -438,13 +435,11 @@ impl CoreLoop {
     ) -> Result<String, ApiError> {
         let store = self.manager.store();
         if store.cluster().is_none() || store.is_revoked(&Identity::Manager(member)) {
-            let message = format!(
-                "the state on this disk does not know manager {member}: join it again with a fresh token"
-            );
+            let message = message!(ManagerUnknownOnDisk { member });
             return Err(ApiError::new(ErrorCode::Denied, message));
         }
         let authority = self.authority()?;
-        let internal = |error: &dyn std::fmt::Display| ApiError::new(ErrorCode::Internal, error.to_string());
+        let internal = |error: &dyn std::fmt::Display| ApiError::internal(error.to_string());
         let serial = OWN_SERIALS + (crate::entropy::number().map_err(|error| internal(&error))? >> 4);
         let name = model::identity::CertName { cluster: authority.cluster(), identity };
         let wall = now(self.origin).wall;
@@ -466,13 +461,13 @@ impl CoreLoop {
 
     fn authority(&mut self) -> Result<Arc<ClusterCa>, ApiError> {
         let cluster = self.manager.store().cluster();
-        let cluster = cluster
-            .ok_or_else(|| ApiError::new(ErrorCode::Unavailable, "the cluster is not founded yet: retry"))?;
+        let cluster =
+            cluster.ok_or_else(|| ApiError::new(ErrorCode::Unavailable, message!(NotFoundedYet)))?;
         let certificate = &cluster.authority.certificate;
         if let Some(known) = self.authority.as_ref().filter(|known| known.certificate_pem() == certificate) {
             return Ok(known.clone());
         }
-        let broken = |why: String| ApiError::new(ErrorCode::Internal, format!("the authority: {why}"));
+        let broken = |why: String| ApiError::internal(format!("the authority: {why}"));
         let key = self.manager.authority_key()?;
         let key = std::str::from_utf8(key.reveal()).map_err(|error| broken(error.to_string()))?;
         let read = ClusterCa::from_pem(certificate, key);
@@ -584,7 +579,7 @@ impl CoreLoop {
             return result;
         };
         let authority = self.authority()?;
-        let gone = || ApiError::new(ErrorCode::NotFound, "the token ended before its answer was sent");
+        let gone = || ApiError::new(ErrorCode::NotFound, message!(TokenEndedEarly));
         let role = self.manager.store().token(id).ok_or_else(gone)?.role;
         let text = authority.join_token(role, id).reveal();
         Ok(Reply { response: Response::Token { text, expires }, index, stale })
@@ -608,7 +603,7 @@ impl CoreLoop {
         let address = self.address_of(&identity);
         let wall = now(self.origin).wall;
         self.in_background(move || {
-            let certificate = authority.map_err(|e| e.message).and_then(|authority| {
+            let certificate = authority.map_err(|error| error.to_string()).and_then(|authority| {
                 let name = model::identity::CertName { cluster: authority.cluster(), identity };
                 let subject = Subject { name: &name, address: address.as_deref(), aliases: &[] };
                 let issued = authority.issue(csr.as_bytes(), subject, life, wall, serial);
@@ -656,7 +651,7 @@ impl CoreLoop {
         let turn = self.listing.entry(Class::of(&listing.identity)).or_default().clone();
         self.sockets.spawn(async move {
             let Ok(_turn) = timeout(listing.patience, turn.lock()).await else {
-                let late = "too many large lists are asked for at once: ask for less, or less often";
+                let late = message!(TooManyLargeLists);
                 return drop(sink.try_send(Err(ApiError::new(ErrorCode::Deadline, late))));
             };
             if !sink.is_closed() {

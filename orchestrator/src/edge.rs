@@ -4,6 +4,7 @@ use manager_core::Manager;
 use model::{
     id::RequestId,
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest, Request},
 };
 use pki::{CaCertificate, CertificateError, ClusterCa, DeployToken, Holder};
@@ -16,10 +17,7 @@ use crate::api::bearer::REFUSED;
 /// Denied: the secret is not that token's. Whether the token is still valid says the core.
 pub fn verify_join(authority: &ClusterCa, join: JoinRequest) -> Result<(Identity, JoinRequest), ApiError> {
     if !authority.admits(join.role, join.token, &join.secret) {
-        let message = format!(
-            "the join token {} is not accepted: its secret is wrong, or it was made for another role than {}",
-            join.token, join.role
-        );
+        let message = message!(JoinSecretWrong { token: join.token, role: join.role });
         return Err(ApiError::new(ErrorCode::Denied, message));
     }
     let key = key_of(&join.csr);
@@ -53,10 +51,10 @@ pub fn verify_reenrol(
     request: ReenrolRequest,
 ) -> Result<(Identity, ReenrolRequest), ApiError> {
     let denied = |why: &dyn std::fmt::Display| {
-        let message = format!("this proves no node of this cluster: {why}; join with a fresh token");
+        let message = message!(NodeProofInvalid { detail: why });
         ApiError::new(ErrorCode::Denied, message)
     };
-    let none = || ApiError::new(ErrorCode::Unavailable, "the cluster is not founded yet: retry");
+    let none = || ApiError::new(ErrorCode::Unavailable, message!(NotFoundedYet));
     let authority = &manager.store().cluster().ok_or_else(none)?.authority;
     let issued = |certificate: &str| -> Result<Holder, ApiError> {
         let issuer = CaCertificate::from_pem(certificate).map_err(|error| denied(&error))?;
@@ -92,7 +90,8 @@ pub fn verify_bearer(
     let named = |token: &&DeployToken| token.fingerprint() == authority.fingerprint();
     let ours = token.filter(|token| named(token) || names_former(manager, token));
     let proven = ours.and_then(|token| manager.proven(token.id(), |digest| token.secret().fits(digest)));
-    proven.ok_or_else(|| ApiError::new(ErrorCode::Unauthenticated, REFUSED))
+    proven
+        .ok_or_else(|| ApiError::new(ErrorCode::Unauthenticated, message!(BearerRefused { detail: REFUSED })))
 }
 
 /// Whether a deploy token names an authority that is being replaced.

@@ -12,8 +12,8 @@ use model::{
     cron::{Cron, RunState},
     node::{Availability, NodeClass, NodeState},
     request::{
-        ApiError, ClusterStatus, ErrorCode, NodeView, Request as Question, Response as Answer, ServiceRow,
-        TaskFilter, TaskRow,
+        ApiError, ClusterStatus, NodeView, Request as Question, Response as Answer, ServiceRow, TaskFilter,
+        TaskRow,
     },
     service::RolloutState,
     task::TaskState,
@@ -120,7 +120,7 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
     });
     let ends = ends.and_then(|ends| i64::try_from(ends).ok()).unwrap_or_default();
     single(&mut registry, "authority_expiry_timestamp_seconds", "When the cluster's authority ends", ends);
-    metrics::text(&registry).map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))
+    metrics::text(&registry).map_err(|error| ApiError::internal(error.to_string()))
 }
 
 async fn state(registry: &mut Registry, caller: &Caller) -> Result<(), ApiError> {

@@ -16,14 +16,16 @@ use model::{
     freeze::FreezeView,
     hidden::hide_output,
     id::NodeId,
+    message,
     node::{NodeClass, NodeState, unfit_certificate},
     overview::{Level, Manager, Overview, Place, Problem, Released, Replica, Row},
     request::{
-        ApiError, ClusterStatus, MemberStatus, NodeView, Reply, Request as Question, Response as Answer,
-        ServiceRow, ServiceView, TaskFilter, TaskRow, Waiting,
+        ApiError, Aspect, ClusterStatus, MemberStatus, NodeView, Reply, Request as Question,
+        Response as Answer, ServiceRow, ServiceView, TaskFilter, TaskRow, Waiting,
     },
     rollout::{Promotion, RolloutState},
     service::{Release, ReleaseResult, Service, Slot},
+    status::{Message, ObjectRef, ReasonCode, SubjectKind},
     task::{Health, TaskState},
     time::ClusterTime,
 };
@@ -145,10 +147,12 @@ impl Seen {
 
     /// What waits, by what it is about, the worst first.
     fn problems(&self, tasks: &ByService<'_>) -> Vec<Problem> {
-        let mut all: BTreeMap<(&str, &str), Vec<&Waiting>> = BTreeMap::new();
+        let mut all: BTreeMap<(SubjectKind, &str), Vec<&Waiting>> = BTreeMap::new();
         // Those are of services that are listed.
-        for waiting in self.status.waiting.iter().filter(|it| !it.what.ends_with(" more replicas")) {
-            all.entry(self.of_cron(waiting.subject())).or_default().push(waiting);
+        for waiting in
+            self.status.waiting.iter().filter(|waiting| !matches!(waiting.aspect, Aspect::MoreReplicas(_)))
+        {
+            all.entry(self.of_cron(&waiting.object)).or_default().push(waiting);
         }
         let mut all: Vec<Problem> =
             all.into_iter().filter_map(|(about, reasons)| self.problem(about, &reasons, tasks)).collect();
@@ -157,21 +161,25 @@ impl Seen {
     }
 
     /// What is wrong with a run is its cron's problem: alerts and silences name that.
-    fn of_cron<'a>(&self, (kind, name): (&'a str, &'a str)) -> (&'a str, &'a str) {
-        let is_it = |row: &ServiceRow| row.service.spec.name == name && is_run(&row.service);
-        if kind == "job" && self.rows.iter().any(is_it) { ("cron", cron_of_run(name)) } else { (kind, name) }
+    fn of_cron<'a>(&self, ObjectRef { kind, name }: &'a ObjectRef) -> (SubjectKind, &'a str) {
+        let is_it = |row: &ServiceRow| row.service.spec.name == *name && is_run(&row.service);
+        if *kind == SubjectKind::Job && self.rows.iter().any(is_it) {
+            (SubjectKind::Cron, cron_of_run(name))
+        } else {
+            (*kind, name)
+        }
     }
 
     /// `None`: it goes on by itself.
     fn problem(
         &self,
-        (kind, name): (&str, &str),
+        (kind, name): (SubjectKind, &str),
         reasons: &[&Waiting],
         tasks: &ByService<'_>,
     ) -> Option<Problem> {
-        let is_service = matches!(kind, "service" | "job");
+        let is_service = matches!(kind, SubjectKind::Service | SubjectKind::Job);
         let row = self.rows.iter().find(|row| is_service && row.service.spec.name == name);
-        let moves = |waiting: &Waiting| waiting.what.starts_with(Waiting::ROLLOUT_OF);
+        let moves = |waiting: &Waiting| waiting.aspect == Aspect::Rollout;
         // A JVM fails its probes for minutes, in each release. If it never passes, the release
         // fails.
         let is_released = row.is_some_and(|row| row.service.is_rolling() && row.healthy > 0);
@@ -184,7 +192,10 @@ impl Seen {
         let (row, reasons) = if goes_on { (None, &certificates[..]) } else { (row, reasons) };
         // People switch workstations off. One that was set up anew leaves a node of its name down.
         let is_up = |it: &NodeView| it.node.facts.hostname == name && it.node.state != NodeState::Down;
-        if kind == "node" && self.is_down(name, NodeClass::Workstation) && !self.nodes.iter().any(is_up) {
+        if kind == SubjectKind::Node
+            && self.is_down(name, NodeClass::Workstation)
+            && !self.nodes.iter().any(is_up)
+        {
             return None;
         }
         let is_stopping = row.is_some_and(|ServiceRow { service, .. }| {
@@ -194,13 +205,14 @@ impl Seen {
         });
         // What stands in its way says more than how far the rollout has come.
         let first = reasons.iter().find(|reason| !moves(reason)).or_else(|| reasons.first())?;
-        let slot = first.what.rsplit_once(" slot ").map(|(_, slot)| slot);
-        let (own_kind, own) = first.subject();
+        let slot = if let Aspect::Slot(slot) = &first.aspect { Some(slot) } else { None };
+        let (own_kind, own) = (first.object.kind, &first.object.name);
         let row = row.filter(|row| row.service.job.is_none());
         let summary = match (row, slot) {
-            _ if own_kind != kind => format!("{}: {}", first.what, first.why),
+            _ if own_kind != kind => message!(About { subject: first.what }).because(&first.why),
             (Some(row), Some(slot)) => {
-                format!("{} of {} replicas serve; slot {slot}: {}", row.healthy, row.wanted, first.why)
+                message!(ReplicasUnavailable { ready: row.healthy, desired: row.wanted, slot })
+                    .because(&first.why)
             }
             _ => first.why.clone(),
         };
@@ -209,25 +221,33 @@ impl Seen {
             .iter()
             .filter(|row| slot.is_some_and(|slot| is_slot(slot, row.task.slot, &row.node)));
         let restarts = of_slot.map(|row| row.task.observed.restarts).max();
-        let is_refused = reasons.iter().any(|reason| reason.why.contains(Waiting::IS_REFUSED));
+        let is_refused = reasons.iter().any(|reason| {
+            [
+                ReasonCode::CertificateExpired,
+                ReasonCode::CertificateWrongHost,
+                ReasonCode::OldCertificateExpired,
+            ]
+            .into_iter()
+            .any(|code| reason.why.has(code))
+        });
         let level = self.level(kind, name, row).min(if is_refused { Level::Degraded } else { Level::Waits });
         // A notice that has stood for weeks does not date an outage.
         let of_slots =
-            reasons.iter().filter(|reason| level != Level::Waits && reason.what.contains(" slot "));
+            reasons.iter().filter(|reason| level != Level::Waits && matches!(reason.aspect, Aspect::Slot(_)));
         let began = of_slots.map(|reason| reason.since).min();
         // The end of a freeze mends neither.
-        let is_given_up = reasons.iter().any(|reason| reason.why.starts_with(Waiting::GIVEN_UP));
+        let is_given_up = reasons.iter().any(|reason| reason.why.is(ReasonCode::GivenUp));
         let may_be_frozen = certificates.is_empty() && !is_given_up;
         Some(Problem {
             level,
-            kind: kind.to_owned(),
+            kind: kind.to_string(),
             name: name.to_owned(),
             summary,
             since: began.or_else(|| reasons.iter().map(|reason| reason.since).min())?,
             restarts: restarts.unwrap_or_default(),
             logs: slot.map(|slot| format!("{own}.{slot}")),
             reasons: reasons.iter().copied().cloned().collect(),
-            used_by: if kind == "volume" { self.users_of(name) } else { Vec::new() },
+            used_by: if kind == SubjectKind::Volume { self.users_of(name) } else { Vec::new() },
             frozen: is_stopping || (may_be_frozen && self.is_frozen(own_kind, own, tasks.of(own))),
         })
     }
@@ -245,30 +265,32 @@ impl Seen {
     }
 
     /// Whether all that fails is on nodes that are left alone.
-    fn is_frozen(&self, kind: &str, name: &str, tasks: &[&TaskRow]) -> bool {
+    fn is_frozen(&self, kind: SubjectKind, name: &str, tasks: &[&TaskRow]) -> bool {
         let fails = |row: &&TaskRow| {
             let healthy = matches!(row.task.observed.health, Health::None | Health::Healthy);
             let serves = row.task.observed.state == TaskState::Running && healthy && !row.node_down;
             row.task.is_active() && !serves
         };
         let nodes: Vec<Option<NodeId>> = match kind {
-            "node" => {
+            SubjectKind::Node => {
                 let named = self.nodes.iter().filter(|view| view.node.facts.hostname == name);
                 named.map(|view| Some(view.node.id)).collect()
             }
-            "service" | "job" => tasks.iter().copied().filter(fails).map(|row| row.task.node).collect(),
+            SubjectKind::Service | SubjectKind::Job => {
+                tasks.iter().copied().filter(fails).map(|row| row.task.node).collect()
+            }
             _ => Vec::new(),
         };
         !nodes.is_empty() && nodes.iter().all(|node| node.is_some_and(|node| self.frozen.contains_key(&node)))
     }
 
-    fn level(&self, kind: &str, name: &str, service: Option<&ServiceRow>) -> Level {
+    fn level(&self, kind: SubjectKind, name: &str, service: Option<&ServiceRow>) -> Level {
         match (kind, service) {
             (_, Some(row)) if row.healthy == 0 && row.wanted > 0 => Level::Down,
             (_, Some(row)) if row.healthy < row.wanted => Level::Degraded,
-            ("node", _) if self.is_down(name, NodeClass::Server) => Level::Degraded,
-            ("manager", _) => Level::Degraded,
-            ("cluster", _) if name == Waiting::RESTORE => Level::Degraded,
+            (SubjectKind::Node, _) if self.is_down(name, NodeClass::Server) => Level::Degraded,
+            (SubjectKind::Manager, _) => Level::Degraded,
+            (SubjectKind::Cluster, _) if name == Waiting::RESTORE => Level::Degraded,
             _ => Level::Waits,
         }
     }
@@ -286,7 +308,10 @@ fn is_starting(tasks: &[&TaskRow], waiting: &Waiting) -> bool {
         let observed = &row.task.observed;
         let is_first =
             (observed.state, observed.health, observed.restarts) == (TaskState::Running, Health::Starting, 0);
-        is_first && !observed.message.is_empty() && waiting.why.ends_with(&observed.message)
+        is_first
+            && !observed.message.is_empty()
+            && waiting.why.is(ReasonCode::NotStarted)
+            && matches!(&waiting.aspect, Aspect::Slot(slot) if is_slot(slot, row.task.slot, &row.node))
     };
     tasks.iter().copied().any(starts)
 }
@@ -474,26 +499,28 @@ pub fn hide_all_output(overview: &mut Overview) {
     replicas.for_each(|replica| hide_output(&mut replica.message));
 }
 
-fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> String {
+fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> Message {
     if cut_off {
-        return "No manager leads: services run on, and nothing can be changed".into();
+        return message!(ClusterWithoutLeader);
     }
     let services = || rows.iter().filter(|row| row.service.job.is_none());
     let count = services().count();
     let serving = services().filter(|row| row.healthy > 0 || row.wanted == 0).count();
     let serve = match (problems.first(), count) {
         (Some(worst), _) if worst.level < Level::Waits => {
-            return format!("{}: {}", worst.name, worst.summary);
+            return message!(About { subject: worst.name }).because(&worst.summary);
         }
-        (_, 0) => "No services yet".into(),
-        _ if serving < count => format!("{serving} of {count} services serve"),
-        (_, 1) => "The one service serves".into(),
-        (_, count) => format!("All {count} services serve"),
+        (_, 0) => message!(NoServices),
+        _ if serving < count => message!(SomeServicesServe { serving, count }),
+        (_, 1) => message!(OnlyServiceServes),
+        (_, count) => message!(AllServicesServe { count }),
     };
     match problems {
         [] => serve,
-        [only] => format!("{serve}; {} needs a person", only.name),
-        [first, more @ ..] => format!("{serve}; {} and {} more need a person", first.name, more.len()),
+        [only] => serve.and(message!(OneNeedsAttention { name: only.name })),
+        [first, more @ ..] => {
+            serve.and(message!(SeveralNeedAttention { name: first.name, more: more.len() }))
+        }
     }
 }
 
@@ -543,19 +570,5 @@ mod tests {
         assert!(!is_slot("n2", Slot::Node(NodeId(1)), "n1"));
         assert!(is_slot("2", Slot::Replica(2), "n1"));
         assert!(!is_slot("2", Slot::Replica(1), "2"));
-    }
-
-    #[test]
-    fn what_waits_is_told_with_what_it_is_about() {
-        for (what, about) in [
-            ("service ispyb slot 3", ("service", "ispyb")),
-            ("service ispyb", ("service", "ispyb")),
-            ("rollout of ispyb", ("service", "ispyb")),
-            ("node n1", ("node", "n1")),
-            ("cluster state", ("cluster", "cluster state")),
-            ("7 more", ("cluster", "others")),
-        ] {
-            assert_eq!(Waiting::new(what.into(), String::new(), ClusterTime(0)).subject(), about);
-        }
     }
 }

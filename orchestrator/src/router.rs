@@ -20,7 +20,10 @@ use axum::{
 };
 use http_body_util::BodyExt as _;
 use hyper::body::{Frame, SizeHint};
-use model::request::{ApiError, ErrorCode};
+use model::{
+    message,
+    request::{ApiError, ErrorCode},
+};
 use rpc::identity::Peer;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::Routes};
@@ -53,7 +56,7 @@ pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
             }
             let request = read_to_end(request);
             if is_of_another_site(&request) {
-                let message = "a page of another site asks in your name";
+                let message = message!(CrossSiteRequest);
                 return Refusal::from(ApiError::new(ErrorCode::Denied, message)).into_response();
             }
             let peer = request.extensions().get::<Peer>().cloned();

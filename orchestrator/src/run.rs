@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use manager_core::{Config, Entropy, Manager};
 use model::{
     id::{ClusterId, MemberId},
+    message,
     request::{ApiError, ErrorCode},
 };
 use proto::v1::{agents_server::AgentsServer, control_server::ControlServer, peers_server::PeersServer};
@@ -194,7 +195,9 @@ pub async fn run(root: &Path) -> Result<()> {
             tracing::info!("stopped");
             Ok(())
         }
-        Ended::Retired(reason) => Err(ApiError::new(ErrorCode::Denied, reason).into()),
+        Ended::Retired(detail) => {
+            Err(ApiError::new(ErrorCode::Denied, message!(ManagerRetired { detail })).into())
+        }
         Ended::Halted(reason) => bail!("stopped, because going on could damage the cluster: {reason}"),
     }
 }

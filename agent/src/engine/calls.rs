@@ -191,9 +191,9 @@ impl Engine {
         let client = self.client().await.map_err(creating)?;
         if let Some(networks) = &self.0.networks {
             let made = networks.make(self, &request.networks).await;
-            made.map_err(|message| match message.ends_with(crate::network::STILL_TAKEN) {
-                true => EngineError { kind: EngineErrorKind::InUse, message },
-                false => EngineError { kind: EngineErrorKind::Other, message },
+            made.map_err(|error| {
+                let kind = if error.is_temporary() { EngineErrorKind::InUse } else { EngineErrorKind::Other };
+                EngineError { kind, message: error.to_string() }
             })?;
         }
         let options = CreateContainerOptionsBuilder::new().name(&request.name).build();

@@ -106,7 +106,7 @@ mod tests {
     fn cause(lines: &[&str]) -> Option<(String, bool)> {
         let mut found = Found::default();
         lines.iter().for_each(|line| found.look_at(line.as_bytes()));
-        found.cause().and_then(|cause| Some((cause.message()?, cause.signal.is_some())))
+        found.cause().and_then(|cause| Some((cause.message()?.to_string(), cause.signal.is_some())))
     }
 
     #[test]

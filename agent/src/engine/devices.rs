@@ -59,7 +59,7 @@ impl Engine {
 }
 
 fn invalid(message: String) -> EngineError {
-    EngineError { kind: EngineErrorKind::Invalid, message }
+    EngineError { kind: EngineErrorKind::DeviceUnavailable, message }
 }
 
 fn asked(driver: &str, ids: Vec<String>, capabilities: Option<Vec<Vec<String>>>) -> DeviceRequest {

@@ -27,16 +27,16 @@ pub enum Doing {
 const PORT_TAKEN: [&str; 2] = ["port is already allocated", "address already in use"];
 const MOUNT_MISSING: [&str; 2] =
     ["bind source path does not exist", "error while creating mount source path"];
-const INVALID: [&str; 8] = [
+const INVALID: [&str; 5] = [
     "OCI runtime create failed",
     "executable file not found",
     "invalid reference format",
     "failed to create shim task",
     "unable to find user",
-    "could not select device driver",
-    "CDI device injection failed",
-    "error gathering device information",
 ];
+/// To be looked for before [`INVALID`], whose phrases may stand in front.
+const NO_DEVICE: [&str; 3] =
+    ["could not select device driver", "CDI device injection failed", "error gathering device information"];
 /// To be looked for first: the containerd image store begins each refusal with "repository does not
 /// exist or may require authorization".
 const DENIED: [&str; 8] = [
@@ -122,6 +122,7 @@ fn of_status(doing: Doing, status: u16, message: &str) -> Kind {
         (_, 409) => Kind::Conflict,
         _ if says(message, &PORT_TAKEN) => Kind::PortTaken,
         _ if says(message, &MOUNT_MISSING) => Kind::MountMissing,
+        _ if says(message, &NO_DEVICE) => Kind::DeviceUnavailable,
         (_, 400) => Kind::Invalid,
         _ if says(message, &INVALID) => Kind::Invalid,
         _ => Kind::Other,

@@ -5,7 +5,7 @@
 
 use std::{fs, path::Path};
 
-use model::node::HIDDEN_CONTAINERS;
+use model::{message, status::Message};
 
 /// Where the kernel shows control groups, of both versions.
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -14,14 +14,9 @@ const DEPTH: usize = 4;
 
 /// Why the engine is not to be used, if one of these containers has a process. Reads the machine's
 /// control groups unless there is no container.
-pub(super) fn problem(unlisted: &[String]) -> Option<String> {
+pub(super) fn problem(unlisted: &[String]) -> Option<Message> {
     let runs = !unlisted.is_empty() && any_runs(Path::new(CGROUPS), unlisted, DEPTH);
-    runs.then(|| {
-        format!(
-            "{HIDDEN_CONTAINERS}, as after a change of its image store or data-root with live-restore: undo \
-             that, or reboot the node"
-        )
-    })
+    runs.then(|| message!(HiddenContainers))
 }
 
 fn any_runs(group: &Path, ids: &[String], depth: usize) -> bool {

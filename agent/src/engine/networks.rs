@@ -16,13 +16,13 @@ use bollard::{
     models::{EndpointSettings, Ipam, IpamConfig, Network, NetworkConnectRequest, NetworkCreateRequest},
     query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder},
 };
-use model::route::NetworkRoute;
+use model::{message, route::NetworkRoute};
 use tokio::sync::mpsc;
 
 use super::{Engine, error::chain, view::NETWORKS};
 use crate::{
     network::{
-        STILL_TAKEN,
+        NetworkError,
         plan::{self, bridge_name, engine_name},
         ports, routing,
     },
@@ -50,14 +50,14 @@ impl Engine {
     ///
     /// # Errors
     /// It is there and somebody else's or a former one, or the engine refuses; in words.
-    pub async fn make_network(&self, network: &NetworkRoute, ours: Ours) -> Result<(), String> {
+    pub async fn make_network(&self, network: &NetworkRoute, ours: Ours) -> Result<(), NetworkError> {
         let client = self.client().await.map_err(|error| chain(&error))?;
         let name = engine_name(network);
         let mut same = named(&client, &name).await.map_err(|error| chain(&error))?;
         if same.is_empty() {
             match create(&client, request(&name, network, ours)).await {
                 Ok(()) | Err(DockerError::DockerResponseServerError { status_code: 409, .. }) => {}
-                Err(error) => return Err(super::error::with_remedy(chain(&error))),
+                Err(error) => return Err(super::error::with_remedy(chain(&error)).into()),
             }
             // Two at once: newer engines refuse the second, Docker 20.10 makes it, and then no
             // container can use either.
@@ -65,12 +65,13 @@ impl Engine {
         }
         // One that was removed and declared again while this node was away. It goes by itself.
         if same.iter().any(|found| is_ours(found, ours) && !is_right(found, network, ours)) {
-            return Err(STILL_TAKEN.to_owned());
+            return Err(NetworkError::StillTaken);
         }
         if same.is_empty() || !same.iter().all(|found| is_right(found, network, ours)) {
             return Err(format!(
                 "the engine has another network of the name {name}; remove it with `docker network rm {name}`"
-            ));
+            )
+            .into());
         }
         for surplus in same.into_iter().skip(1).filter_map(|network| network.id) {
             client.remove_network(&surplus).await.map_err(|error| chain(&error))?;
@@ -116,17 +117,16 @@ impl Engine {
     /// [`ISOLATED`], or are cut off in it, for as long as one of them runs. Returns when the agent
     /// is gone.
     pub async fn notice_default_bridge(self, ours: Ours, events: mpsc::Sender<Event>) {
-        let problem = |service: String| {
-            format!(
-                "service {service} is open to its neighbours on the engine's default bridge: {ISOLATED} \
-                 could not be made, see the agent's log; then orchctl service update --force SERVICE"
-            )
-        };
+        let problem = |service: String| message!(OnDefaultBridge { service, network: ISOLATED });
         loop {
             if let Ok(service) = self.first_on_default_bridge(ours).await {
                 let unrouted = routing::unrouted_links().await;
                 let cut_off = self.cut_off_in_isolated(ports::detached, |link| unrouted.contains(link)).await;
-                let problems = service.map(problem).into_iter().chain(cut_off).collect();
+                let problems = service
+                    .map(problem)
+                    .into_iter()
+                    .chain(cut_off.into_iter().map(|detail| message!(NetworkProblem { detail })))
+                    .collect();
                 if events.send(Event::Problems { of: Part::Isolation, problems }).await.is_err() {
                     return;
                 }
@@ -326,7 +326,7 @@ mod tests {
             let found = json!([{ "Name": "orch-shop.1", "Labels": labels, "Options": options }]);
             let engine = scripted(move |_| (200, found.clone()));
             let refusal = engine.make_network(&wanted, ours).await.unwrap_err();
-            assert_eq!(refusal == STILL_TAKEN, waits, "{refusal}");
+            assert_eq!(refusal == NetworkError::StillTaken, waits, "{refusal}");
         }
     }
 
@@ -357,7 +357,7 @@ mod tests {
             let told = tokio::time::timeout(Duration::from_secs(60), events.recv()).await;
             let Ok(Some(Event::Problems { of: Part::Isolation, problems })) = told else { panic!("no news") };
             assert_eq!(problems.len(), count, "{problems:?}");
-            assert!(problems.iter().all(|problem| problem.contains("service web ")), "{problems:?}");
+            assert!(problems.iter().all(|problem| problem.as_str().contains("service web ")), "{problems:?}");
         }
     }
 }

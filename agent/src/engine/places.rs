@@ -21,7 +21,6 @@ use bollard::{
 use model::{
     container::{ContainerSpec, MountSource},
     policy::places::{clean, is_under, protected, system},
-    session::BIND_MISSING,
 };
 
 use super::{
@@ -141,10 +140,7 @@ pub(super) async fn exists_for_engine(client: &Docker, path: &str) -> Result<(),
 }
 
 fn missing(path: &str) -> EngineError {
-    EngineError {
-        kind: EngineErrorKind::MountMissing,
-        message: format!("{BIND_MISSING} on this node: {path}"),
-    }
+    EngineError { kind: EngineErrorKind::BindMissing, message: path.to_string() }
 }
 
 /// `None`: it is left to the engine.

@@ -597,7 +597,11 @@ fn a_full_heap_is_read_from_the_log_of_a_container_that_lives_on() {
         };
         let cause = tokio::time::timeout(PATIENCE, found).await.expect("it is printed in time");
         assert!(
-            cause.message().unwrap().starts_with("java.lang.OutOfMemoryError: Java heap space at 20"),
+            cause
+                .message()
+                .unwrap()
+                .as_str()
+                .starts_with("java.lang.OutOfMemoryError: Java heap space at 20"),
             "{cause:?}"
         );
         assert_eq!(cause.signal, None);

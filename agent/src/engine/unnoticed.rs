@@ -10,6 +10,7 @@ use agent_core::{
     event::{Event, Part},
 };
 use bollard::models::ContainerInspectResponse;
+use model::message;
 use time::OffsetDateTime;
 use tokio::{sync::mpsc, time::sleep};
 
@@ -59,10 +60,7 @@ impl Engine {
             }
             let problem = |first: &String| {
                 let (first, all) = (first.trim_start_matches('/'), unchecked.len());
-                format!(
-                    "its engine no longer runs the health check of container {first} ({all} in all), as Docker before 23 \
-                     after a restart with live-restore: orchctl service update --force SERVICE"
-                )
+                message!(HealthChecksStopped { container: first, all })
             };
             let problems = unchecked.first().map(problem).into_iter().collect();
             drop(events.send(Event::Problems { of: Part::Engine, problems }).await);

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, net::Ipv4Addr, time::Duration};
 
 use agent_core::{
-    engine::{ContainerStatus, ContainerView, DISCONNECTED, MAX_CHECK_OUTPUT},
+    engine::{CheckResult, ContainerStatus, ContainerView, MAX_CHECK_OUTPUT},
     labels::Labels,
 };
 use bollard::models::{
@@ -13,8 +13,10 @@ use bollard::models::{
 };
 use model::{
     container::Protocol,
+    message,
     policy::places::clean,
     printable::on_one_line,
+    status::Message,
     storage::Storage,
     task::{BoundPort, Exit, Health},
 };
@@ -39,7 +41,7 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
     if let ContainerStatus::Running { health, check, .. } = &mut status
         && let Some(name) = declared.find(|name| !networks.contains_key(*name))
     {
-        (*health, *check) = (Health::Unhealthy, format!("{DISCONNECTED} {name}"));
+        (*health, *check) = (Health::Unhealthy, CheckResult::Disconnected(name.to_string()));
     }
     Some(ContainerView {
         id: inspected.id?,
@@ -59,7 +61,7 @@ pub(super) fn of_ended(listed: ContainerSummary) -> Option<ContainerView> {
     listed.state.filter(|state| matches!(state, Listed::EXITED | Listed::CREATED))?;
     // As in "Exited (137) 2 hours ago".
     let code = listed.status.as_ref().and_then(|status| status.split(['(', ')']).nth(1)?.parse().ok());
-    let exit = Exit { code: code.unwrap_or(-1), oom: false, message: String::new() };
+    let exit = Exit { code: code.unwrap_or(-1), oom: false, message: Message::NONE };
     of_listed(listed, ContainerStatus::Ended { exit, ran: Duration::ZERO })
 }
 
@@ -110,12 +112,12 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
                 (_, health) => (health, failed_check(&checks)),
             };
             let running_for = started.map_or(Duration::ZERO, |started| between(started, now));
-            ContainerStatus::Running { health, check, running_for }
+            ContainerStatus::Running { health, check: CheckResult::Output(check), running_for }
         }
         Status::CREATED => ContainerStatus::Created,
         // Its code is 0, by which a job would have completed.
         Status::DEAD | Status::REMOVING if started.is_none() => {
-            let message = "its container was removed before it started".to_owned();
+            let message = message!(RemovedBeforeStart);
             ContainerStatus::Ended { exit: Exit { code: -1, oom: false, message }, ran: Duration::ZERO }
         }
         Status::EXITED
@@ -127,7 +129,7 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
             exit: Exit {
                 code: state.exit_code.unwrap_or_default(),
                 oom: state.oom_killed.unwrap_or_default(),
-                message: String::new(),
+                message: Message::NONE,
             },
             ran: started
                 .zip(finished)

@@ -204,7 +204,7 @@ impl Engine {
                 Ok(volume) => volume,
                 Err(error) if sorted(Doing::Use, &error).kind == EngineErrorKind::NotFound => {
                     if request.required_volumes.iter().any(|required| required == name) {
-                        return Err(missing(missing_message(name)));
+                        return Err(missing(missing_message(name).to_string()));
                     }
                     continue;
                 }

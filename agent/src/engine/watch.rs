@@ -12,7 +12,7 @@ use std::{
 
 use agent_core::{
     engine::{
-        Cause, Change, ContainerChange, ContainerStatus, ContainerView, DISCONNECTED, EngineError,
+        Cause, Change, CheckResult, ContainerChange, ContainerStatus, ContainerView, EngineError,
         EngineErrorKind, UnseenStop,
     },
     event::{EngineFacts, Event, Part},
@@ -144,7 +144,9 @@ async fn all_listed(
     let problem = tokio::task::spawn_blocking(move || hidden::problem(&unlisted)).await.unwrap_or_default();
     let problems = problem.iter().cloned().collect();
     drop(events.send(Event::Problems { of: Part::Engine, problems }).await);
-    problem.map_or(Ok(greeting), |message| Err(EngineError { kind: EngineErrorKind::Unavailable, message }))
+    problem.map_or(Ok(greeting), |problem| {
+        Err(EngineError { kind: EngineErrorKind::Unavailable, message: problem.to_string() })
+    })
 }
 
 type Messages = stream::BoxStream<'static, Result<EventMessage, DockerError>>;
@@ -301,7 +303,7 @@ async fn disconnected(client: Docker, message: Result<EventMessage, DockerError>
     let id = message.ok()?.actor?.attributes?.remove("container")?;
     let inspected = client.inspect_container(&id, None).await.ok()?;
     let ContainerView { labels, status, .. } = view::view(inspected, OffsetDateTime::now_utc())?;
-    matches!(status, ContainerStatus::Running { check, .. } if check.starts_with(DISCONNECTED))
+    matches!(status, ContainerStatus::Running { check: CheckResult::Disconnected(_), .. })
         .then_some(ContainerChange { id, labels, change: Change::Health(Health::Unhealthy) })
 }
 

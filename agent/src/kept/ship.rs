@@ -19,6 +19,7 @@ use anyhow::{Context as _, Result};
 use http::StatusCode;
 use https::{Answer, Client};
 use logs::{Query, Search, Source, Stamp, Step, Store};
+use model::message;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -297,7 +298,7 @@ impl Shipper {
         let problem = waiting.or_else(lost).map(|what| format!("the collector of logs {what}"));
         if self.told != problem {
             self.told.clone_from(&problem);
-            let problems = problem.into_iter().collect();
+            let problems = Vec::from_iter(problem.map(|detail| message!(CollectorProblem { detail })));
             drop(self.events.send(Event::Problems { of: Part::Collector, problems }).await);
         }
     }
@@ -503,7 +504,9 @@ mod tests {
             () = shipper.run() => None,
             event = timeout(WAITING_IS_TOLD / 2, heard.recv()) => event.expect("it is told"),
         };
-        assert!(matches!(event, Some(Event::Problems { problems, .. }) if problems[0].contains("takes no")));
+        assert!(
+            matches!(event, Some(Event::Problems { problems, .. }) if problems[0].as_str().contains("takes no"))
+        );
     }
 
     #[test]
@@ -566,7 +569,7 @@ mod tests {
                     && bodies.recv().await.unwrap().contains("last")
             );
             let Some(Event::Problems { problems, .. }) = heard.recv().await else { panic!("no problem") };
-            assert!(problems[0].contains("has refused lines"), "{problems:?}");
+            assert!(problems[0].as_str().contains("has refused lines"), "{problems:?}");
             while fs::read_to_string(place.path().join(TAKEN)).unwrap() != behind {
                 sleep(Duration::from_millis(20)).await;
             }

@@ -14,7 +14,11 @@ use mesh::{
     control::{AgentFrame, MeshConfig, MeshFrame},
     table::Seal,
 };
-use model::id::{ServiceId, TaskId};
+use model::{
+    id::{ServiceId, TaskId},
+    message,
+    status::Message,
+};
 use rustix::fs::Mode;
 use tokio::{
     net::{UnixListener, UnixStream},
@@ -61,7 +65,7 @@ pub struct ConfigApplier {
     /// What in the configuration contradicts itself.
     pub contradictions: Mutex<Vec<String>>,
     /// What cannot be done at the moment.
-    pub problems: watch::Sender<Vec<String>>,
+    pub problems: watch::Sender<Vec<Message>>,
     /// For the greeting: [`Settings::fingerprint`](super::Settings::fingerprint).
     pub fingerprint: String,
 }
@@ -135,20 +139,21 @@ impl ConfigApplier {
         // Its failure was logged when it was new.
         drop(self.storage.flush());
         let table = self.proxy.table.load();
-        let mut problems = self.contradictions.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        problems.extend(self.http.certificates.reconcile(&table, &self.authority()));
+        let mut others = self.contradictions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut problems = self.http.certificates.reconcile(&table, &self.authority());
         problems.extend(self.ports.reconcile(&table));
-        problems.extend(self.hear_nodes().err());
-        problems.extend(self.proxy.peers.problem(&table));
-        problems.extend(self.names.reconcile(&table));
-        problems.extend(self.redirected().reconcile(&self.proxy, &table).err());
+        others.extend(self.hear_nodes().err());
+        others.extend(self.proxy.peers.problem(&table));
+        others.extend(self.names.reconcile(&table));
+        others.extend(self.redirected().reconcile(&self.proxy, &table).err());
+        problems.extend(others.iter().map(|detail| message!(ProxyProblem { detail })));
         // Or its end has begun meanwhile, on another thread.
         if self.proxy.retiring.is_cancelled() {
             return self.close();
         }
         self.problems.send_if_modified(|known| {
             for problem in problems.iter().filter(|problem| !known.contains(problem)) {
-                tracing::warn!(problem, "not served");
+                tracing::warn!(%problem, "not served");
             }
             let changed = *known != problems;
             *known = problems;
@@ -323,7 +328,7 @@ async fn handle(
                 applier.proxy.predecessor.dismiss();
             }
             applier.proxy.predecessor.saved();
-            let problems = applier.problems.borrow().clone();
+            let problems = applier.problems.borrow().iter().map(Message::to_string).collect();
             MeshFrame::Applied { number, version: config.table.version, problems }
         }
         AgentFrame::Drain { task, cut_after } => {

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Result;
 use mesh::{Table, table::Port};
-use model::request::Waiting;
+use model::{message, status::Message};
 use rpc::admission::{Admission, Place};
 use socket2::Socket;
 use tokio::{
@@ -72,7 +72,7 @@ impl Ports {
     }
 
     /// Opens and closes listeners until they are those of the table; says which cannot be opened.
-    pub fn reconcile(&self, table: &Table) -> Vec<String> {
+    pub fn reconcile(&self, table: &Table) -> Vec<Message> {
         let mut open = self.lock();
         let Open { ports, claims } = &mut *open;
         ports.retain(|port, _| table.ports.contains_key(port));
@@ -81,7 +81,7 @@ impl Ports {
         for port in table.ports.keys().copied().filter(|port| !ports.contains_key(port)).collect::<Vec<_>>() {
             match self.open(port, claims) {
                 Ok(listening) => drop(ports.insert(port, listening)),
-                Err(why) => problems.push(format!("port {port}{}: {why}", Waiting::IS_CLOSED)),
+                Err(why) => problems.push(message!(PortNotOpened { port, detail: why })),
             }
         }
         // Not only when it is opened: a port keeps its socket when it gets another protocol.

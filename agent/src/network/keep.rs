@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use agent_core::event::{Event, Part};
-use model::{network::AddressPool, route::NetworkRoute};
+use model::{message, network::AddressPool, route::NetworkRoute};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
 };
 
 use super::{
-    Networks,
+    NetworkError, Networks,
     firewall::{Firewall, engine_problem},
     kernel, plan, ports,
     routing::{self, Isolated},
@@ -51,7 +51,7 @@ impl Networks {
     ///
     /// # Errors
     /// What stands in the way, in words.
-    pub async fn make(&self, engine: &Engine, wanted: &[NetworkRoute]) -> Result<(), String> {
+    pub async fn make(&self, engine: &Engine, wanted: &[NetworkRoute]) -> Result<(), NetworkError> {
         if wanted.is_empty() {
             return Ok(());
         }
@@ -65,15 +65,19 @@ impl Networks {
             if one.is_ok() || has_bridge() {
                 made.insert(network.network, network.clone());
             }
-            outcome = outcome.and(one.map_err(|error| format!("network {}: {error}", network.name)));
+            outcome = outcome.and(one.map_err(|error| NetworkError::Of(network.name.clone(), error.into())));
         }
         if made.is_empty() {
             return outcome;
         }
-        outcome.and(rules::replace(self.0.ours.node, self.0.mesh_port, made.values()).await)
+        outcome.and(
+            rules::replace(self.0.ours.node, self.0.mesh_port, made.values())
+                .await
+                .map_err(NetworkError::from),
+        )
     }
 
-    async fn make_one(&self, engine: &Engine, network: &NetworkRoute) -> Result<(), String> {
+    async fn make_one(&self, engine: &Engine, network: &NetworkRoute) -> Result<(), NetworkError> {
         let kernel = kernel::Kernel::open()?;
         let name = plan::bridge_name(network);
         let present = kernel::index(&name)?;
@@ -86,7 +90,7 @@ impl Networks {
         if !routing::is_separated(&name) {
             self.routing().reconcile(Isolated::Separate).await?;
         }
-        kernel.routes(network, bridge).await
+        Ok(kernel.routes(network, bridge).await?)
     }
 
     /// Removes what nobody wants any more. What containers still use stays until they are gone; whether anything is left.
@@ -143,7 +147,9 @@ impl Networks {
                 firewall.note(&rules::list(self.0.ours.node).await);
                 let made = self.make(&engine, &networks).await;
                 // What is left of before may be what stands in the way.
-                let mended = made.and(self.tidy(&engine, || wanted.borrow().clone()).await);
+                let mended = made
+                    .map_err(|error| error.to_string())
+                    .and(self.tidy(&engine, || wanted.borrow().clone()).await);
                 busy = mended != Ok(false) || !networks.is_empty();
                 let attached = reattach(&engine, &networks).await;
                 let mut problems: Vec<String> = mended.err().into_iter().collect();
@@ -160,6 +166,8 @@ impl Networks {
                     for problem in &problems {
                         tracing::error!(problem, "a network of this node is not whole");
                     }
+                    let problems =
+                        problems.iter().map(|detail| message!(NetworkProblem { detail })).collect();
                     if events.send(Event::Problems { of: Part::Networks, problems }).await.is_err() {
                         return;
                     }

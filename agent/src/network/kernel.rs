@@ -6,10 +6,13 @@ use futures_util::StreamExt;
 use model::{network::AddressPool, route::NetworkRoute};
 use rtnetlink::{
     Error, Handle, LinkBridge, LinkUnspec, RouteMessageBuilder, new_connection,
-    packet_route::route::{
-        RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    packet_route::{
+        self,
+        link::LinkAttribute,
+        route::{
+            RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
+        },
     },
-    packet_route::{self, link::LinkAttribute},
     proto::NetlinkProtoError,
 };
 use rustix::{
@@ -21,7 +24,8 @@ use rustix::{
     },
 };
 
-use super::{REMEDY, STILL_TAKEN, plan};
+use super::{REMEDY, plan};
+use crate::network::NetworkError;
 
 /// No link has this index.
 const NO_LINK: u32 = 0;
@@ -147,7 +151,7 @@ impl Kernel {
         network: &NetworkRoute,
         bridge: Option<u32>,
         own: impl Fn() -> Vec<String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), NetworkError> {
         for route in self.all_routes().await? {
             if let Some((base, length)) = foreign(&route, bridge.unwrap_or(NO_LINK))
                 && is_connected(&route)
@@ -160,12 +164,13 @@ impl Kernel {
                         .is_some_and(|link| route.attributes.contains(&RouteAttribute::Oif(link)))
                 };
                 if own().iter().any(leads_to) {
-                    return Err(STILL_TAKEN.to_owned());
+                    return Err(NetworkError::StillTaken);
                 }
                 return Err(format!(
                     "its addresses, {}, overlap {base}/{length}, a subnet of this machine; {REMEDY}",
                     plan::whole(network)
-                ));
+                )
+                .into());
             }
         }
         Ok(())

@@ -35,9 +35,36 @@ use tokio::sync::Mutex;
 use crate::ours::Ours;
 use routing::Routing;
 
-/// Ends what is said of a network that waits for the end of a former one.
-pub const STILL_TAKEN: &str =
-    "a network that was removed has its name or addresses until its containers are gone";
+/// Why a network could not be created.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NetworkError {
+    /// The network has to wait for the end of a former one.
+    #[error("a network that was removed has its name or addresses until its containers are gone")]
+    StillTaken,
+    /// The error of the network of this name.
+    #[error("network {0}: {1}")]
+    Of(String, Box<Self>),
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl NetworkError {
+    /// Whether a later try will succeed by itself.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::StillTaken => true,
+            Self::Of(_, error) => error.is_temporary(),
+            Self::Other(_) => false,
+        }
+    }
+}
+
+impl From<String> for NetworkError {
+    fn from(cause: String) -> Self {
+        Self::Other(cause)
+    }
+}
 
 /// For a network whose addresses have another use.
 const REMEDY: &str = "choose others with `orchctl network pool set` and create the network anew";

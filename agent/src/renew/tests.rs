@@ -3,6 +3,7 @@
 use model::{
     id::{ClusterId, MemberId, NodeId},
     identity::{CertName, Identity as Who},
+    message,
     request::{ApiError, ErrorCode, Reply},
 };
 use pki::ClusterCa;
@@ -44,7 +45,7 @@ impl Control for Signer {
 
     async fn call(&self, asked: Asked<CallRequest>) -> Result<Answered<CallReply>, Status> {
         if let Some(code) = self.refusals.lock().await.pop() {
-            let error = codec::encode(&ApiError::new(code, "not now"));
+            let error = codec::encode(&ApiError::new(code, message!(LoggedError { detail: "not now" })));
             return Ok(Answered::new(CallReply { outcome: Some(Outcome::Error(error)) }));
         }
         let identity = Peer::of(&asked)?.identity();

@@ -40,11 +40,11 @@ use tonic::{
     transport::Channel,
 };
 
+use model::message;
 pub use stream::{
     BackupItem, BackupStream, ExecInput, ExecOutput, ExecStream, LogItem, LogStream, WatchItem, WatchStream,
 };
 use unreachable::Attempts;
-pub use unreachable::NO_MANAGER;
 
 use crate::{
     context::Context,
@@ -443,8 +443,7 @@ fn silent() -> tonic::Status {
 
 /// Sorts an answer by what can be done about it.
 fn read_reply(reply: CallReply) -> Attempt {
-    let malformed =
-        |error: codec::CodecError| Attempt::Refused(ApiError::new(ErrorCode::Internal, error.to_string()));
+    let malformed = |error: codec::CodecError| Attempt::Refused(ApiError::internal(error.to_string()));
     match reply.outcome {
         Some(Outcome::Reply(bytes)) => Reply::from_bytes(&bytes).map_or_else(malformed, Attempt::Answered),
         Some(Outcome::Error(bytes)) => ApiError::from_bytes(&bytes).map_or_else(malformed, |error| {
@@ -454,7 +453,7 @@ fn read_reply(reply: CallReply) -> Attempt {
                 Attempt::Refused(error)
             }
         }),
-        None => Attempt::Refused(ApiError::new(ErrorCode::Internal, "the manager answered with nothing")),
+        None => Attempt::Refused(ApiError::internal("the manager answered with nothing")),
     }
 }
 
@@ -467,7 +466,7 @@ fn read_status(status: tonic::Status) -> Attempt {
         tonic::Code::ResourceExhausted | tonic::Code::OutOfRange => ErrorCode::Exhausted,
         _ => return Attempt::Failed(status),
     };
-    Attempt::Refused(ApiError::new(code, status.message()))
+    Attempt::Refused(ApiError::new(code, message!(TransportRefused { detail: status.message() })))
 }
 
 /// The manager answered something that does not belong to the question.
@@ -489,7 +488,12 @@ mod tests {
 
     #[test]
     fn only_a_missing_leader_or_quorum_is_worth_another_try() {
-        let error = |code| outcome_of(Some(Outcome::Error(codec::encode(&ApiError::new(code, "x")))));
+        let error = |code| {
+            outcome_of(Some(Outcome::Error(codec::encode(&ApiError::new(
+                code,
+                message!(LoggedError { detail: "x" }),
+            )))))
+        };
         assert!(matches!(error(ErrorCode::Unavailable), Attempt::Busy(_)));
         assert!(matches!(error(ErrorCode::NotLeader), Attempt::Busy(_)));
         assert!(matches!(error(ErrorCode::Conflict), Attempt::Refused(_)));

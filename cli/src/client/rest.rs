@@ -26,6 +26,8 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 struct Refusal {
     code: ErrorCode,
     detail: String,
+    #[serde(flatten)]
+    reason: serde_json::Map<String, Value>,
     #[serde(default)]
     problems: Vec<Problem>,
 }
@@ -121,8 +123,10 @@ async fn send(
 }
 
 fn refusal(status: StatusCode, bytes: &[u8]) -> Result<ApiError, Failure> {
-    let refusal: Refusal = serde_json::from_slice(bytes).map_err(|_| {
-        Failure::error(format!("the manager returned {status} without a description of the error"))
-    })?;
-    Ok(ApiError { problems: refusal.problems, ..ApiError::new(refusal.code, refusal.detail) })
+    let unreadable =
+        |_| Failure::error(format!("the manager returned {status} without a description of the error"));
+    let Refusal { code, detail, mut reason, problems } = serde_json::from_slice(bytes).map_err(unreadable)?;
+    reason.insert("message".to_owned(), detail.into());
+    let message = serde_json::from_value(reason.into()).map_err(unreadable)?;
+    Ok(ApiError { problems, ..ApiError::new(code, message) })
 }

@@ -6,14 +6,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use model::request::{ApiError, ErrorCode};
+use model::{
+    message,
+    request::{ApiError, ErrorCode},
+    status::Message,
+};
 use rpc::tls::{Refusal, TlsError};
 
 use super::{ATTEMPT_LIMIT, hedge::HEDGE};
 use crate::exit::{Code, Failure};
 
-/// Begins the message of a call that has reached none.
-pub const NO_MANAGER: &str = "no manager of context";
 /// For so long after a manager's last answer somebody is taken to be there.
 const BUSY_COUNTS: Duration = Duration::from_secs(60);
 /// Longer than a command waits that has no `--timeout` and follows nothing.
@@ -112,8 +114,7 @@ impl Attempts {
         if self.first_trouble?.elapsed() < after || std::mem::replace(&mut self.has_warned, true) {
             return None;
         }
-        let nobody = || format!("{NO_MANAGER} \"{}\" can be reached", self.context);
-        Some(self.busy.as_ref().map_or_else(nobody, |(error, _)| error.message.clone()))
+        Some(self.busy.as_ref().map_or_else(|| self.nobody(), |(error, _)| error.message.clone()).to_string())
     }
 
     /// The time is over.
@@ -124,14 +125,18 @@ impl Attempts {
         if !self.reasons.is_empty() {
             return self.unreachable();
         }
-        let message = if is_read { "no answer in time" } else { "not decided in time" };
+        let message = if is_read { message!(NoAnswerInTime) } else { message!(NotDecidedInTime) };
         ApiError::new(ErrorCode::Deadline, message).into()
+    }
+
+    fn nobody(&self) -> Message {
+        message!(NoManagerReachable { context: self.context })
     }
 
     fn unreachable(&self) -> Failure {
         // A refusal can get lost with its connection: that of one manager speaks for those that said nothing.
         let code = if self.hopeless.is_empty() { Code::ERROR } else { Code::DENIED };
-        let mut message = format!("{NO_MANAGER} \"{}\" can be reached:", self.context);
+        let mut message = format!("{}:", self.nobody());
         for (address, reason) in &self.reasons {
             message.push_str(&format!("\n  {address}: {}", reason.text));
         }
@@ -141,7 +146,7 @@ impl Attempts {
                  in with its new certificate.",
             );
         }
-        Failure::new(code, message)
+        Failure { reason: self.nobody(), ..Failure::new(code, message) }
     }
 }
 
@@ -201,7 +206,10 @@ mod tests {
     #[test]
     fn while_a_manager_answers_without_a_leader_the_patience_is_the_deadline() {
         let mut attempts = Attempts::new("prod", 1, Duration::ZERO);
-        attempts.busy(ApiError::new(ErrorCode::NotLeader, "no leader is known"));
+        attempts.busy(ApiError::new(
+            ErrorCode::NotLeader,
+            message!(LoggedError { detail: "no leader is known" }),
+        ));
         assert!(attempts.round().is_ok());
         let failure = attempts.deadline(true);
         assert!(

@@ -264,6 +264,7 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
+    use model::{message, status::SubjectKind};
     use serde_json::json;
 
     use super::*;
@@ -307,7 +308,11 @@ mod tests {
         let report = |why: &str, stops_changes: bool| {
             let reason = Waiting {
                 stops_changes,
-                ..Waiting::new("manager m1".into(), why.into(), model::time::ClusterTime(0))
+                ..Waiting::new(
+                    SubjectKind::Manager.named("m1"),
+                    message!(LoggedError { detail: why }),
+                    model::time::ClusterTime(0),
+                )
             };
             let problems = json!([
                 { "level": "degraded", "kind": "node", "name": "n2", "summary": "down" },

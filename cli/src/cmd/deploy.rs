@@ -200,7 +200,9 @@ fn present(service: &Service, image: &str) -> Present {
     }
     match &service.rollout {
         Some(rollout) if rollout.state.is_under_way() => Present::Coming,
-        Some(rollout) if rollout.state == RolloutState::Paused => Present::Stopped(rollout.message.clone()),
+        Some(rollout) if rollout.state == RolloutState::Paused => {
+            Present::Stopped(rollout.message.to_string())
+        }
         _ => Present::Already,
     }
 }

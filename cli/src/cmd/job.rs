@@ -117,7 +117,7 @@ async fn follow(
         json::print(&serde_json::json!({ "id": id, "name": name, "job": status }));
     } else if code == Code::DONE {
         if !status.message.is_empty() {
-            output::warn(&status.message);
+            output::warn(status.message.as_str());
         }
         output::print(if quiet { id.to_string() } else { format!("{name}: complete ({id})") });
     }

@@ -60,7 +60,8 @@ use model::{
     cluster::ObjectKind,
     command::Answer,
     id::ServiceId,
-    request::{NodeView, Request},
+    request::{ErrorCode, NodeView, Request},
+    status::ReasonCode,
 };
 
 use crate::{
@@ -241,7 +242,7 @@ pub async fn run(cli: Cli) -> Result<Code, Failure> {
     let is_stale = cli.global.stale;
     in_time(cli).await.map_err(|mut failure| {
         // Managers and clients that find no leader advise the flag.
-        if is_stale && failure.message.contains("with --stale") {
+        if is_stale && (failure.api == Some(ErrorCode::NotLeader) || failure.has(ReasonCode::NoLeader)) {
             failure.message.push_str("\nthis command needs a leader, also with --stale");
         }
         failure

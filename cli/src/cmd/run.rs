@@ -8,9 +8,9 @@ use model::{
     container::{Mount, MountSource},
     id::ServiceId,
     job::{JobState, JobStatus},
-    obstacle::Obstacle,
     request::{ErrorCode, ItemView, Request, ServiceView, TaskNode},
     service::{ImagePin, Mode, ReleaseResult, Rollout, ServiceSpec},
+    status::ReasonCode,
     task::{Task, TaskState},
 };
 
@@ -64,7 +64,7 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     let name = spec.name.clone();
     let created = client.change(Request::CreateService(spec.clone().into())).await;
     let (answer, index) = created.map_err(|mut failure| {
-        if name.ends_with(&tail) && Obstacle::Grant.is_in(&failure.to_string()) {
+        if name.ends_with(&tail) && failure.has(ReasonCode::GrantRequired) {
             failure.message += &format!("\na grant is for one name: run it again with --name {name}");
         }
         failure
@@ -185,7 +185,7 @@ fn end(session: &Session, view: &ServiceView) -> Result<Code, Failure> {
     if status.state != JobState::Complete {
         output::note(format!("job {} has failed: {}", view.service.spec.name, status.message));
     } else if !status.message.is_empty() {
-        output::warn(&status.message);
+        output::warn(status.message.as_str());
     }
     Ok(exit)
 }

@@ -4,7 +4,6 @@ use declaration::Problems;
 use model::{
     id::ServiceId,
     request::{Reference, Request, ServiceView},
-    rollout::SKIPPED,
     service::{Mode, RolloutState, Slot},
     task::Task,
 };
@@ -120,7 +119,7 @@ pub async fn finish(
 pub fn warn_of_skipped(view: &ServiceView) {
     let done = view.service.rollout.as_ref().filter(|rollout| {
         rollout.state == RolloutState::Done
-            || (rollout.state == RolloutState::RolledBack && rollout.message.contains(SKIPPED))
+            || (rollout.state == RolloutState::RolledBack && rollout.has_skipped())
     });
     let is_behind = view.tasks.iter().any(|task| task.is_active() && !view.service.is_current(task.template));
     if let Some(rollout) = done.filter(|rollout| is_behind && !rollout.message.is_empty()) {

@@ -2,6 +2,7 @@
 
 use model::{
     request::{ClusterStatus, Request},
+    status::Message,
     time::ClusterTime,
 };
 
@@ -27,7 +28,8 @@ pub async fn run(session: &Session) -> Result<Code, Failure> {
 /// # Errors
 /// Those of the call.
 pub async fn why(session: &Session, reference: String) -> Result<Code, Failure> {
-    let sentences: Vec<String> = session.client()?.ask(Request::Explain(reference.clone())).await?;
+    let messages: Vec<Message> = session.client()?.ask(Request::Explain(reference.clone())).await?;
+    let sentences = Vec::from_iter(messages.iter().map(Message::to_string));
     if sentences.is_empty() {
         return Err(Failure::error(format!("there is no service, task or node \"{reference}\"")));
     }
@@ -66,7 +68,7 @@ fn text(status: &ClusterStatus, now: ClusterTime) -> String {
     } else {
         let mut table = Table::new(["WAITING", "SINCE", "WHY"]);
         for waiting in &status.waiting {
-            table.row([waiting.what.clone(), age::since(waiting.since, now), waiting.why.clone()]);
+            table.row([waiting.what.clone(), age::since(waiting.since, now), waiting.why.to_string()]);
         }
         lines.push(table.to_string());
     }

@@ -91,7 +91,9 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             client.change(Request::SetVolumeHome { volume: name.clone(), node: home.id.to_string() }).await?;
             let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
             match volumes.iter().find(|volume| volume.spec.name == name) {
-                Some(volume) => volume.spec.why_suspended().into_iter().for_each(output::note),
+                Some(volume) => {
+                    volume.spec.why_suspended().into_iter().for_each(|why| output::note(why.as_str()))
+                }
                 None if users.is_empty() => {
                     output::note(format!("no service has mounted a volume {name} yet"))
                 }
@@ -197,7 +199,9 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
             ready: node.state == NodeState::Ready,
             declared: homes.get(name) == Some(&node.id),
             old_copy: is_old(name),
-            partial: owner(name).filter(|_| !is_old(name)).and_then(|volume| volume.spec.why_partial()),
+            partial: owner(name)
+                .filter(|_| !is_old(name))
+                .and_then(|volume| Some(volume.spec.why_partial()?.to_string())),
             services: users.get(name).filter(|_| !is_old(name)).cloned().unwrap_or_default(),
             moving: owner(name)
                 .and_then(|volume| volume.spec.moving.clone())

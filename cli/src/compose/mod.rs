@@ -43,6 +43,7 @@ use model::{
 use serde_json::Value;
 
 use crate::{exit::Failure, spec::Written};
+use model::message;
 use section::{Notes, Section};
 pub use section::{Remark, Verdict};
 
@@ -420,7 +421,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         };
         for mut problem in validate_service(spec).into_iter().filter(|problem| !is_told(problem)) {
             if problem.path == "name" {
-                problem.message.push_str("; the stack's name is part of it");
+                problem.message = problem.message.and(message!(NameHasStackPrefix));
             }
             notes.problem(
                 &format!("services.{}: {}", short(&spec.name, &known.stack), problem.path),

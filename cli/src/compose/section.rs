@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use model::validate::Problem;
+use model::{message, validate::Problem};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -57,8 +57,8 @@ impl Notes {
     }
 
     /// Notes a mistake.
-    pub fn problem(&self, path: &str, message: impl Into<String>) {
-        let problem = Problem { path: path.to_owned(), message: message.into() };
+    pub fn problem(&self, path: &str, message: impl std::fmt::Display) {
+        let problem = Problem::invalid(path, message);
         let mut problems = self.problems.borrow_mut();
         // Files that name their project are read twice.
         if !problems.contains(&problem) {
@@ -82,7 +82,7 @@ impl Notes {
         for problem in &mut problems {
             let files = origin::files(&documents, &problem.path);
             if !files.is_empty() {
-                problem.message = format!("{} (in {})", problem.message, files.join(" or "));
+                problem.message = message!(InFile { cause: problem.message, files: files.join(" or ") });
             }
         }
         (self.remarks.into_inner(), problems)

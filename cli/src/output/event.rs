@@ -17,7 +17,7 @@ pub fn line(event: &Event) -> String {
         format!("{:<10} {} {}", event.revision.to_string(), age::date(event.at), what(&event.kind));
     if !event.message.is_empty() {
         text.push_str(": ");
-        text.push_str(&on_one_line(&event.message));
+        text.push_str(&on_one_line(event.message.as_str()));
     }
     text
 }
@@ -58,7 +58,7 @@ pub fn row(event: &Event, node: impl Fn(NodeId) -> String) -> Table {
     };
     let mut table = Table::new(["REVISION", "TIME", "KIND", "NAME", "SERVICE", "NODE", "STATE", "MESSAGE"]);
     let (revision, time) = (event.revision.to_string(), age::date(event.at));
-    table.row([revision, time, kind.into(), name, service, on, state, event.message.clone()]);
+    table.row([revision, time, kind.into(), name, service, on, state, event.message.to_string()]);
     table
 }
 

@@ -31,7 +31,7 @@ pub fn jobs(rows: &[ServiceRow], now: ClusterTime) -> Table {
             format!("{} ago", age::since(status.begun, now)),
             took(status, now),
             spec.template.container.image.clone(),
-            status.message.clone(),
+            status.message.to_string(),
         ]);
     }
     table
@@ -89,7 +89,7 @@ pub fn crons(crons: &[Cron], now: ClusterTime) -> Table {
             } else {
                 last.map_or("-".into(), |run| run.state.to_string())
             },
-            last.map_or(String::new(), |run| run.message.clone()),
+            last.map_or(String::new(), |run| run.message.to_string()),
         ]);
     }
     table
@@ -146,7 +146,7 @@ fn run_row(run: &CronRun, zone: &str) -> [String; 6] {
         run.state.to_string(),
         age::age(run.decided.since(run.due)),
         run.ended.map_or("-".into(), |ended| age::age(ended.since(run.decided))),
-        run.message.clone(),
+        run.message.to_string(),
     ]
 }
 

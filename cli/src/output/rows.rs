@@ -15,6 +15,7 @@ use model::{
     },
     route::IngressPort,
     service::{ImagePin, Mode, Release, RolloutState, Service, ServiceSpec},
+    status::ReasonCode,
     task::{DesiredState, Exit, Health, Observed, PendingReason, TaskState},
     time::ClusterTime,
 };
@@ -285,14 +286,14 @@ pub fn why(observed: &Observed, pending: Option<&PendingReason>) -> String {
         return pending_text(reason);
     }
     if !observed.message.is_empty() {
-        return observed.message.clone();
+        return observed.message.to_string();
     }
     let runs = observed.state == TaskState::Running;
     // A start script may hide with 0 how the process ended.
     let told = |exit: &&Exit| exit.oom || exit.code != 0 || (runs && !exit.message.is_empty());
     let Some(exit) = observed.exit.as_deref().filter(told) else { return String::new() };
     let end = match (exit.message.is_empty(), exit.oom) {
-        (false, _) => exit.message.clone(),
+        (false, _) => exit.message.to_string(),
         (true, true) => format!("killed for memory (exit code {})", exit.code),
         (true, false) => format!("exit code {}", exit.code),
     };
@@ -303,9 +304,12 @@ pub fn why(observed: &Observed, pending: Option<&PendingReason>) -> String {
 /// A pending reason with what each filter removed.
 pub fn pending_text(reason: &PendingReason) -> String {
     let counts: Vec<String> = reason.filters.iter().map(|f| format!("{}: {}", f.filter, f.nodes)).collect();
-    let is_told = reason.filters.iter().all(|count| reason.message.contains(&count.filter));
+    let is_told = reason.filters.is_empty()
+        || [ReasonCode::NoNodeFits, ReasonCode::OnlyNodeDoesNotFit]
+            .into_iter()
+            .any(|code| reason.message.has(code));
     match (is_told, reason.message.is_empty()) {
-        (true, _) => reason.message.clone(),
+        (true, _) => reason.message.to_string(),
         (false, true) => format!("of {} nodes, removed by {}", reason.nodes, counts.join(", ")),
         (false, false) => {
             format!("{} (of {} nodes, removed by {})", reason.message, reason.nodes, counts.join(", "))
@@ -464,7 +468,7 @@ pub fn releases(service: &Service, now: ClusterTime) -> Table {
             format!("{} ago", age::since(release.at, now)),
             release.ended.map_or_else(|| "-".into(), |ended| age::since(release.at, ended)),
             dash(&release.job),
-            release.message.clone(),
+            release.message.to_string(),
         ]);
     }
     table

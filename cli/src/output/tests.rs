@@ -8,6 +8,7 @@ use model::{
     node::{Availability, Facts, Incarnation, Node, NodeSpec, NodeState},
     request::{NodeView, ServiceRow, TaskRow},
     service::{Mode, Service, ServiceSpec, Slot, TemplateVersion},
+    status::Message,
     task::{DesiredState, Exit, Health, Inheritance, Observed, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
@@ -85,7 +86,11 @@ fn tasks_show_where_they_are_and_why_they_are_not_well() {
             healthy_since: None,
             unfit_since: None,
             failing_since: None,
-            pending: Some(Box::new(PendingReason { message: note.0.into(), nodes: 0, filters: Vec::new() })),
+            pending: Some(Box::new(PendingReason {
+                message: model::legacy::translate(note.0),
+                nodes: 0,
+                filters: Vec::new(),
+            })),
             inherited: Inheritance::default(),
             moves: false,
             faulted: None,
@@ -100,7 +105,7 @@ fn tasks_show_where_they_are_and_why_they_are_not_well() {
             image: "ispyb:1.2".into(),
         }
     };
-    let killed = Exit { code: 137, oom: true, message: String::new() };
+    let killed = Exit { code: 137, oom: true, message: Message::NONE };
     check(
         &rows::tasks(
             &[
@@ -137,7 +142,7 @@ fn nodes_show_what_is_reserved_and_whether_their_engine_answers() {
         facts,
         state: NodeState::Ready,
         since: NOW,
-        message: String::new(),
+        message: Message::NONE,
         incarnation: Incarnation(1),
         joined: NOW,
         certificate: 1,

@@ -278,7 +278,7 @@ mod tests {
         )
         .expect("written");
         let failure = load(&[dir.path().to_owned()]).expect_err("wrong");
-        let told: Vec<&str> = failure.problems.iter().map(|problem| &*problem.message).collect();
+        let told: Vec<&str> = failure.problems.iter().map(|problem| problem.message.as_str()).collect();
         assert_eq!(told, ["name is missing", "kind is missing", "name: 7 is no text; put quotes around it"]);
     }
 }

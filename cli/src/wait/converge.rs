@@ -21,6 +21,7 @@ use model::{
         ImagePin, Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot,
         TemplateVersion,
     },
+    status::ReasonCode,
     task::{DesiredState, Health, Task, TaskState},
 };
 
@@ -34,9 +35,6 @@ const FAILURES_TOLD: usize = 3;
 const FIRST_WATCH: Duration = Duration::from_millis(300);
 /// Caps the monitor time, which may be hours, for a replica that crashed before the wait began.
 const LONGEST_WATCH: Duration = Duration::from_secs(60);
-
-/// Part of the reason of a task whose volume's home is unknown.
-const BEFORE_RESTORE: &str = "before the managers' restore";
 
 /// Names of nodes, and whether each is away: down, or without its engine for good.
 pub type Nodes = BTreeMap<NodeId, (String, bool)>;
@@ -328,7 +326,8 @@ fn verdict(
     }
     // Only a person ends these waits.
     let is_held = |task: &&Task| {
-        let lacks_home = task.pending.as_ref().is_some_and(|reason| reason.message.contains(BEFORE_RESTORE));
+        let lacks_home =
+            task.pending.as_ref().is_some_and(|reason| reason.message.has(ReasonCode::HomeUnknown));
         (task.is_held_since_restore() || (lacks_home && task.is_active()))
             && view.service.is_current(task.template)
     };
@@ -343,8 +342,9 @@ fn verdict(
         return Verdict::Working;
     }
     if slots.contains(&Standing::Failed) {
-        let told =
-            ours.filter(|rollout| rollout.has_gone_past_failures()).map(|rollout| rollout.message.clone());
+        let told = ours
+            .filter(|rollout| rollout.has_gone_past_failures())
+            .map(|rollout| rollout.message.to_string());
         return Verdict::Failed(
             told.into_iter().chain(failures(view, None, nodes)).collect::<Vec<_>>().join("\n"),
         );
@@ -582,7 +582,16 @@ fn failures(view: &ServiceView, release: Option<TemplateVersion>, nodes: &Nodes)
     for task in tasks.iter().filter(|task| Some(task.template) == newest) {
         let name = event::task_name(&view.service.spec.name, task.slot);
         let mut text = format!("{name}: {}", task_text(task, nodes));
-        if let Some(exit) = task.observed.exit.as_ref().filter(|exit| !text.contains(&exit.code.to_string()))
+        let has_code = [
+            ReasonCode::Exited,
+            ReasonCode::EndedBySignal,
+            ReasonCode::CommandNotFound,
+            ReasonCode::CommandNotExecutable,
+        ]
+        .into_iter()
+        .any(|code| task.observed.message.has(code));
+        if let Some(exit) =
+            task.observed.exit.as_ref().filter(|_| !has_code && !task.observed.message.is_empty())
         {
             text.push_str(&format!(" (exit code {})", exit.code));
         }

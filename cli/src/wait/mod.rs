@@ -22,13 +22,14 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeState},
     printable::on_one_line,
-    request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow, Waiting},
+    request::{EndpointsView, ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::{Mode, Service, Slot},
+    status::{Message, ReasonCode},
     task::Task,
 };
 
 use crate::{
-    client::{Client, NO_MANAGER, WatchItem},
+    client::{Client, WatchItem},
     exit::{Code, Failure},
     output::{
         self,
@@ -127,7 +128,8 @@ pub async fn bounded_by<T>(
 /// has failed, and a pipeline would run it again.
 fn cut_off(mut failure: Failure, what: &str) -> Failure {
     let has_no_leader = matches!(failure.api, Some(ErrorCode::Unavailable | ErrorCode::NotLeader));
-    let is_away = failure.code == Code::ERROR && (has_no_leader || failure.message.starts_with(NO_MANAGER));
+    let is_away =
+        failure.code == Code::ERROR && (has_no_leader || failure.has(ReasonCode::NoManagerReachable));
     if is_away {
         failure.code = Code::DEADLINE;
     }
@@ -541,9 +543,13 @@ pub async fn warn_of_closed_ports(client: &Client, service: &Service) {
         return;
     }
     // The change is done, whatever becomes of this question.
-    let lines: Vec<String> = client.ask(Request::Explain(service.id.to_string())).await.unwrap_or_default();
-    let is_closed = |line: &&str| line.contains(Waiting::IS_CLOSED) || line.contains(Waiting::IS_REFUSED);
-    let mut closed = lines.iter().filter_map(|line| line.strip_prefix("traffic: ")).filter(is_closed);
+    let view = client.ask::<EndpointsView>(Request::GetEndpoints(service.id.to_string())).await;
+    let is_closed = |problem: &Message| {
+        [ReasonCode::PortNotOpened, ReasonCode::CertificateExpired, ReasonCode::CertificateWrongHost]
+            .into_iter()
+            .any(|code| problem.has(code))
+    };
+    let mut closed = view.into_iter().flat_map(|view| view.problems).filter(is_closed);
     if let Some(first) = closed.next() {
         let name = &service.spec.name;
         let more = closed.next().map(|_| format!("; for the other nodes: orchctl why {name}"));

@@ -6,12 +6,14 @@ use model::{
     container::{Mount, MountSource},
     id::{Generation, NodeId, ServiceId, TaskId},
     job::{JobPolicy, JobState, JobStatus},
+    message,
     node::{NodeClass, NodeState},
     request::{PreviewedMove, ServiceView, TaskNode, TaskRow},
     service::{
         Canary, CanaryPolicy, ImagePin, Mode, Promotion, Release, ReleaseResult, Rollout, RolloutState,
         Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion,
     },
+    status::Message,
     task::{DesiredState, Exit, FilterCount, Health, Inheritance, Observed, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
@@ -78,7 +80,7 @@ fn rollout(state: RolloutState) -> Rollout {
         started: ClusterTime(5),
         since: ClusterTime(6),
         next_batch_at: ClusterTime(0),
-        message: "replica 2 did not become healthy".into(),
+        message: message!(LoggedError { detail: "replica 2 did not become healthy" }),
         deadline: None,
         counts_from: None,
         canary: None,
@@ -195,12 +197,13 @@ fn a_new_count_waits_neither_for_a_freeze_nor_for_the_time_of_canaries() {
 #[test]
 fn why_a_release_went_back_is_not_taken_for_failures_of_the_way_back() {
     let after = |message: &str| {
-        let back = Rollout { message: message.into(), ..rollout(RolloutState::RolledBack) };
+        let back =
+            Rollout { message: model::legacy::translate(message), ..rollout(RolloutState::RolledBack) };
         let wanted = Expected { rollback: true, ..Expected::default() };
         let old = vec![task(1, 1, 1, TaskState::Running)];
         judged(Service { rollout: Some(back), ..service(1) }, old, &wanted).verdict
     };
-    let skipped = format!("1{}", model::rollout::SKIPPED);
+    let skipped = "1 skipped because their node is down or paused";
     for why in ["service \"web\" of the same deployment failed", "slot 1 on a is unhealthy: 2 failed"] {
         assert_eq!(after(&format!("{why}; {skipped}; they follow when it returns")), Verdict::Converged);
         assert_eq!(after(&format!("{why}; 1 failed")), Verdict::Working);
@@ -240,8 +243,8 @@ fn after_a_rollback_tasks_that_were_never_replaced_count_although_their_template
 fn a_failed_rollout_names_the_task_and_its_exit() {
     let service = Service { rollout: Some(rollout(RolloutState::Paused)), ..service(2) };
     let mut failed = task(2, 2, 2, TaskState::CrashLoop);
-    failed.observed.message = "JBoss did not start".into();
-    failed.observed.exit = Some(Box::new(Exit { code: 3, oom: false, message: String::new() }));
+    failed.observed.message = message!(LoggedError { detail: "JBoss did not start" });
+    failed.observed.exit = Some(Box::new(Exit { code: 3, oom: false, message: Message::NONE }));
     let Verdict::Paused(why) = verdict(service, vec![running(1, 1), failed]) else { panic!("it is paused") };
     for part in ["replica 2 did not become healthy", "ispyb.2", "h1", "JBoss did not start", "exit code 3"] {
         assert!(why.contains(part), "{part} in {why}");
@@ -288,9 +291,9 @@ fn a_pending_task_shows_how_many_nodes_each_filter_removed() {
     let mut pending = task(1, 1, 2, TaskState::Pending);
     pending.node = None;
     pending.pending = Some(Box::new(PendingReason {
-        message: "no node fits".into(),
+        message: message!(LoggedError { detail: "no node fits" }),
         nodes: 3,
-        filters: vec![FilterCount { filter: "memory".into(), nodes: 3 }],
+        filters: vec![FilterCount { filter: message!(LoggedError { detail: "memory" }), nodes: 3 }],
     }));
     let judgement = judged(service(1), vec![pending], &Expected::default());
     assert_eq!(judgement.lines[0].label, "ispyb.1");
@@ -332,7 +335,7 @@ fn replica_that_a_new_constraint_leaves_where_it_is_is_not_waited_for() {
 #[test]
 fn replica_that_a_finished_rollout_has_skipped_is_not_waited_for() {
     let after = |message: &str| {
-        let done = Rollout { message: message.into(), ..rollout(RolloutState::Done) };
+        let done = Rollout { message: model::legacy::translate(message), ..rollout(RolloutState::Done) };
         let service = Service { rollout: Some(done), ..service(1) };
         judged(service, vec![task(1, 1, 1, TaskState::Running)], &Expected::default())
     };
@@ -343,10 +346,13 @@ fn replica_that_a_finished_rollout_has_skipped_is_not_waited_for() {
 
 #[test]
 fn replica_that_stays_beside_a_faulted_successor_holds_up_no_later_change() {
-    let done = Rollout { message: "1 failed".into(), ..rollout(RolloutState::Done) };
+    let done = Rollout {
+        message: message!(ReplicasFailed { failed: 1_u64, skipped: 0_u64 }),
+        ..rollout(RolloutState::Done)
+    };
     let service = Service { rollout: Some(done), ..service(1) };
     let expected = Expected { before: service.rollout.clone(), ..Expected::default() };
-    let fault = model::task::Fault { at: ClusterTime(6), message: String::new() };
+    let fault = model::task::Fault { at: ClusterTime(6), message: Message::NONE };
     let successor = Task { faulted: Some(Box::new(fault)), ..running(2, 1) };
     let tasks = vec![task(1, 1, 1, TaskState::Running), successor];
     assert_eq!(judged(service, tasks, &expected).verdict, Verdict::Converged);
@@ -354,7 +360,10 @@ fn replica_that_stays_beside_a_faulted_successor_holds_up_no_later_change() {
 
 #[test]
 fn crash_loop_that_a_finished_rollout_has_counted_is_not_waited_for() {
-    let done = Rollout { message: "1 failed".into(), ..rollout(RolloutState::Done) };
+    let done = Rollout {
+        message: message!(ReplicasFailed { failed: 1_u64, skipped: 0_u64 }),
+        ..rollout(RolloutState::Done)
+    };
     let service = Service { rollout: Some(done), ..service(1) };
     let again = Expected::again(service.rollout.clone());
     let alone = vec![task(1, 1, 2, TaskState::CrashLoop)];
@@ -386,7 +395,7 @@ fn the_same_declaration_again_does_not_pass_by_a_later_release() {
         at: ClusterTime(5),
         ended: Some(ClusterTime(6)),
         result: ReleaseResult::Superseded,
-        message: String::new(),
+        message: Message::NONE,
         unprepared: false,
         hook_waits: false,
         former_ports: Vec::new(),
@@ -500,7 +509,7 @@ fn replica_that_may_run_another_image_than_its_release_is_warned_of() {
 #[test]
 fn nobody_waits_for_a_writer_that_is_held_since_a_restore() {
     let mut held = task(1, 1, 2, TaskState::Preparing);
-    held.observed.message = format!("{}: volume rows may have moved", model::task::REPLACED_BEFORE_RESTORE);
+    held.observed.message = message!(ReplacedBeforeRestore { volume: "rows", service: "web" });
     assert!(matches!(verdict(service(1), vec![held]), Verdict::Held(why) if why.contains("may have moved")));
 }
 
@@ -541,7 +550,7 @@ fn a_drain_warns_of_a_slot_whose_old_task_is_forgotten() {
 #[test]
 fn a_rebalance_says_why_a_replica_has_stayed() {
     let mut rejected = task(2, 1, 2, TaskState::Rejected);
-    rejected.observed.message = "no such directory".into();
+    rejected.observed.message = message!(LoggedError { detail: "no such directory" });
     let rows = [row(task(1, 1, 2, TaskState::Running), "h1"), row(rejected, "h2")];
     let mut moved = [PreviewedMove { replica: "ispyb.1".into(), from: "h1".into(), to: "h2".into() }];
     let told = crate::cmd::rebalance::correct(&mut moved, &rows);
@@ -569,8 +578,11 @@ fn a_removal_names_the_volume_for_which_a_replica_waits_since_its_node_was_remov
 
 #[test]
 fn a_wait_that_has_lost_the_managers_is_no_failure_of_the_job() {
-    use super::{Code, Failure, NO_MANAGER};
-    let lost = super::cut_off(Failure::error(format!("{NO_MANAGER} \"site\" can be reached")), "job seed");
+    use super::{Code, Failure};
+    let lost = super::cut_off(
+        Failure::of(Code::ERROR, message!(NoManagerReachable { context: "site" })),
+        "job seed",
+    );
     assert!(lost.code == Code::DEADLINE && lost.message.ends_with("job seed goes on"), "{lost}");
     assert_eq!(super::cut_off(Failure::error("job seed was removed"), "job seed").code, Code::ERROR);
 }
@@ -578,14 +590,14 @@ fn a_wait_that_has_lost_the_managers_is_no_failure_of_the_job() {
 #[test]
 fn a_job_that_has_failed_is_not_waited_for_although_its_task_was_only_stopped() {
     let mut job = JobStatus::begin(&JobPolicy::default(), ClusterTime(0), None);
-    (job.state, job.message) = (JobState::Failed, "its time is over".into());
+    (job.state, job.message) = (JobState::Failed, message!(LoggedError { detail: "its time is over" }));
     let said = verdict(Service { job: Some(job), ..service(1) }, Vec::new());
     assert!(matches!(&said, Verdict::Failed(why) if why.ends_with("its time is over")), "{said:?}");
 }
 
 #[test]
 fn a_deployment_that_is_done_does_not_wait_for_a_replica_that_has_no_place() {
-    let filters = vec![FilterCount { filter: "host port".into(), nodes: 1 }];
+    let filters = vec![FilterCount { filter: message!(LoggedError { detail: "host port" }), nodes: 1 }];
     let pending = Some(PendingReason { filters, ..PendingReason::default() }.into());
     let homeless = Task { node: None, pending, ..task(2, 2, 1, TaskState::Pending) };
     let judge = |state, release, first: Task| {

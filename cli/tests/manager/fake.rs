@@ -17,6 +17,7 @@ use model::{
     request::{ApiError, Reply, Request, Response},
     service::Slot,
     session::LogFrame,
+    status::Message,
     task::{Health, TaskState},
     time::{ClusterTime, WallTime},
 };
@@ -316,5 +317,5 @@ pub fn task_runs(index: u64, id: TaskId) -> Event {
 }
 
 fn event(index: u64, kind: EventKind) -> Event {
-    Event { revision: Revision { index, ordinal: 0 }, at: ClusterTime(0), kind, message: String::new() }
+    Event { revision: Revision { index, ordinal: 0 }, at: ClusterTime(0), kind, message: Message::NONE }
 }

@@ -10,6 +10,7 @@ use model::{
     container::{Mount, MountSource},
     id::{Generation, MemberId, NodeId, ServiceId},
     identity::Identity,
+    message,
     node::Availability,
     request::{ApiError, ErrorCode, MemberStatus, Request, Response, ServiceRow},
     service::Failover,
@@ -201,7 +202,9 @@ async fn a_node_that_is_removed_before_its_turn_does_not_end_an_upgrade() {
     let site = Site::new();
     host(&site, "");
     let script = |request: &Request, _| match request {
-        Request::GetNode(_) => Err(ApiError::new(ErrorCode::NotFound, "there is no such node")),
+        Request::GetNode(_) => {
+            Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "there is no such node" })))
+        }
         request => one_node(request),
     };
     let manager = site.manager(Vec::new(), script).await;
@@ -255,8 +258,14 @@ async fn force_stops_nothing_that_a_paused_node_would_not_start_again() {
             Ok(Response::Nodes(vec![view]))
         }
         Request::UpdateNode { change, .. } if change.if_room => {
-            let problems = vec![Problem { path: "db.1".into(), message: "its volume is here".into() }];
-            Err(ApiError { problems, ..ApiError::new(ErrorCode::Conflict, "it is not drained") })
+            let problems = vec![Problem {
+                path: "db.1".into(),
+                message: message!(LoggedError { detail: "its volume is here" }),
+            }];
+            Err(ApiError {
+                problems,
+                ..ApiError::new(ErrorCode::Conflict, message!(LoggedError { detail: "it is not drained" }))
+            })
         }
         request => one_node(request),
     };
@@ -318,7 +327,7 @@ async fn no_manager_is_restarted_without_an_answer_about_restores_or_from_0_2() 
         let script = move |request: &Request, _| match request {
             Request::ListMembers => Ok(Response::Members(vec![silent_manager(version)])),
             Request::ListNodes => Ok(Response::Nodes(Vec::new())),
-            _ => Err(ApiError::new(ErrorCode::Exhausted, "too many calls")),
+            _ => Err(ApiError::new(ErrorCode::Exhausted, message!(LoggedError { detail: "too many calls" }))),
         };
         let manager = site.manager(Vec::new(), script).await;
         site.run(&manager, &upgrade(&site)).await.check(code, &[words]);
@@ -359,7 +368,7 @@ async fn no_manager_is_restarted_while_the_majority_would_need_a_disk_that_hangs
     let script = move |request: &Request, _| match request {
         // The third look decides. So that the test need not wait until it gives up.
         Request::ListMembers if looks.fetch_add(1, Ordering::Relaxed) == 3 => {
-            Err(ApiError::new(ErrorCode::Exhausted, "it looks again"))
+            Err(ApiError::new(ErrorCode::Exhausted, message!(LoggedError { detail: "it looks again" })))
         }
         Request::ListMembers => Ok(Response::Members(members.clone())),
         Request::ListNodes => Ok(Response::Nodes(Vec::new())),
@@ -381,7 +390,7 @@ async fn no_manager_is_restarted_when_another_one_fails_during_its_upload() {
     let members = one_behind();
     let script = move |request: &Request, _| match request {
         Request::ListMembers if uploaded.exists() => {
-            Err(ApiError::new(ErrorCode::Exhausted, "it looks again"))
+            Err(ApiError::new(ErrorCode::Exhausted, message!(LoggedError { detail: "it looks again" })))
         }
         Request::ListMembers => Ok(Response::Members(members.clone())),
         Request::ListNodes => Ok(Response::Nodes(Vec::new())),
@@ -399,7 +408,9 @@ async fn an_upgrade_waits_for_a_backup_and_looks_at_the_node_again() {
     host(&site, &format!("*uname*) echo node={} ;; {arms}", NodeId(1)));
     let backed_up = site.dir.path().join("backed-up");
     let script = move |request: &Request, _| match request {
-        Request::GetNode(_) if backed_up.exists() => Err(ApiError::new(ErrorCode::NotFound, "it is gone")),
+        Request::GetNode(_) if backed_up.exists() => {
+            Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "it is gone" })))
+        }
         Request::GetNode(_) => Ok(Response::Node(Box::new(node()))),
         request => one_node(request),
     };
@@ -467,7 +478,9 @@ async fn a_move_whose_node_was_removed_names_the_copy_that_is_left() {
     view.node.facts.volumes.insert("db.moving".into());
     let removed = from.to_string();
     let script = move |request: &Request, _| match request {
-        Request::GetNode(id) if *id == removed => Err(ApiError::new(ErrorCode::NotFound, "no such node")),
+        Request::GetNode(id) if *id == removed => {
+            Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "no such node" })))
+        }
         Request::GetNode(_) => Ok(Response::Node(Box::new(view.clone()))),
         Request::MoveVolume { .. } => Ok(changed()),
         Request::List(ObjectKind::Volume) => Ok(volumes.clone()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cli::context::{Context, Contexts};
 use model::{
     id::ClusterId,
+    message,
     request::{ApiError, ErrorCode, Request, Response, ServiceView},
     service::{Release, ReleaseResult, RolloutState, TemplateVersion},
     session::LogFrame,
@@ -61,7 +62,7 @@ async fn followers_ask_again_while_the_only_agent_restarts() {
                     Ok(Response::LogPlan(vec![source("ispyb.1", Some("it is not connected"))]))
                 }
                 // The second attempt ends the command.
-                _ => Err(ApiError::new(ErrorCode::Conflict, "asked again")),
+                _ => Err(ApiError::new(ErrorCode::Conflict, message!(LoggedError { detail: "asked again" }))),
             })
             .await;
         let ended = site.run(&manager, line).await;
@@ -172,7 +173,9 @@ fn overtaken(result: ReleaseResult) -> ServiceView {
 async fn a_service_that_goes_between_its_reading_and_its_removal_is_removed() {
     let script = |request: &Request, number| match request {
         Request::GetService(_) if number == 0 => Ok(Response::Service(Box::new(view(TaskState::Running)))),
-        Request::GetService(_) | Request::RemoveService(_) => Err(ApiError::new(ErrorCode::NotFound, "gone")),
+        Request::GetService(_) | Request::RemoveService(_) => {
+            Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "gone" })))
+        }
         request => unexpected(request),
     };
     let site = Site::new();

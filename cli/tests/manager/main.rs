@@ -8,12 +8,14 @@ mod nodes;
 mod objects;
 mod refusals;
 
-use std::process::Stdio;
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    process::Stdio,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
-use std::time::Duration;
 
 use fake::{Ended, Manager, Site, service_event, task_runs, within};
 use model::{
@@ -23,6 +25,7 @@ use model::{
     id::{CronId, Generation, NodeId, TaskId},
     item::ItemKind,
     job::{CronRunRef, JobPolicy, JobStatus},
+    message,
     request::{ApiError, ErrorCode, LogSource, Request, Response, ServiceRow},
     service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState, Slot},
     session::LogFrame,
@@ -40,7 +43,7 @@ const CREATE: &str = "service create --name ispyb ispyb:1.2";
 const NOBODY: &str = "127.0.0.1:1";
 
 fn unexpected(request: &Request) -> Result<Response, ApiError> {
-    Err(ApiError::new(ErrorCode::Internal, format!("not in the script: {request:?}")))
+    Err(ApiError::internal(format!("not in the script: {request:?}")))
 }
 
 /// A manager whose service stands as `view` says.
@@ -106,7 +109,7 @@ async fn a_failed_rollout_exits_3_with_the_reason_and_the_exit_of_the_task() {
 #[tokio::test]
 async fn the_same_value_again_fails_while_replicas_have_failed_with_it() {
     let mut view = failed(RolloutState::Done);
-    view.service.rollout.as_mut().expect("a rollout").message = "1 failed".into();
+    view.service.rollout.as_mut().expect("a rollout").message = message!(LoggedError { detail: "1 failed" });
     let secret = with_new_secret(&mut view.service);
     let others = standing(move || view.clone());
     let script = move |request: &Request, number| match request {
@@ -136,7 +139,7 @@ async fn the_same_value_again_reaches_a_service_whose_rollback_takes_a_step() {
             Ok(Response::Changed { answer: Answer::Item { version: 2, services: Vec::new() }, index: 5 })
         }
         Request::UpdateService { expected: Generation(1), .. } => {
-            Err(ApiError::new(ErrorCode::Conflict, "it has changed"))
+            Err(ApiError::new(ErrorCode::Conflict, message!(LoggedError { detail: "it has changed" })))
         }
         request => {
             let mut now = back.clone();
@@ -234,7 +237,7 @@ async fn a_stack_that_could_not_be_taken_back_is_not_said_to_be_as_before() {
             Request::ListCrons => Ok(Response::Crons(Vec::new())),
             Request::List(_) => Ok(Response::Policies(Vec::new())),
             Request::CreateService(spec) if spec.name == "app_b" => {
-                Err(ApiError::new(ErrorCode::Invalid, "no"))
+                Err(ApiError::new(ErrorCode::Invalid, message!(LoggedError { detail: "no" })))
             }
             Request::RemoveService(_) if !removes => unexpected(request),
             request if !request.is_read() => Ok(changed()),
@@ -259,7 +262,7 @@ async fn a_stack_that_is_deployed_again_during_its_removal_keeps_the_rest() {
         Request::ListCrons => Ok(Response::Crons(Vec::new())),
         Request::ListNodes => Ok(Response::Nodes(Vec::new())),
         Request::GetService(_) if removed.load(Ordering::SeqCst) => {
-            Err(ApiError::new(ErrorCode::NotFound, "it is gone"))
+            Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "it is gone" })))
         }
         Request::GetService(_) => Ok(Response::Service(Box::new(view(TaskState::Running)))),
         Request::RemoveService(_) => {
@@ -283,7 +286,9 @@ async fn a_stack_gets_the_warnings_that_its_services_would_get() {
         Request::ListItems(_) => Ok(Response::Items(Vec::new())),
         Request::ListCrons => Ok(Response::Crons(Vec::new())),
         Request::List(_) => Ok(Response::Policies(Vec::new())),
-        Request::CreateService(_) => Err(ApiError::new(ErrorCode::Invalid, "no")),
+        Request::CreateService(_) => {
+            Err(ApiError::new(ErrorCode::Invalid, message!(LoggedError { detail: "no" })))
+        }
         request if !request.is_read() => Ok(changed()),
         request => unexpected(request),
     };
@@ -306,7 +311,7 @@ async fn a_stack_that_is_deployed_again_waits_for_replicas_that_still_stop() {
         Request::ListNodes => Ok(Response::Nodes(Vec::new())),
         Request::List(_) => Ok(Response::Policies(Vec::new())),
         Request::CreateNetwork(_) => Ok(changed()),
-        _ => Err(ApiError::new(ErrorCode::Invalid, "no")),
+        _ => Err(ApiError::new(ErrorCode::Invalid, message!(LoggedError { detail: "no" }))),
     };
     let first = site.manager(Vec::new(), move |request, _| empty(request)).await;
     site.run(&first, &line).await;
@@ -383,9 +388,11 @@ async fn a_stacks_secret_is_removed_when_the_ended_runs_of_its_cron_are_gone() {
         }
         (Request::GetService(_), _) => {
             goes.store(false, Ordering::SeqCst);
-            Err(ApiError::new(ErrorCode::NotFound, "gone"))
+            Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "gone" })))
         }
-        (Request::RemoveItem { .. }, true) => Err(ApiError::new(ErrorCode::Conflict, "a run mounts it")),
+        (Request::RemoveItem { .. }, true) => {
+            Err(ApiError::new(ErrorCode::Conflict, message!(LoggedError { detail: "a run mounts it" })))
+        }
         (Request::RemoveItem { .. }, false) => Ok(changed()),
         (request, _) => unexpected(request),
     };
@@ -401,8 +408,14 @@ async fn a_drain_asks_for_room_elsewhere_unless_it_is_forced() {
         .manager(Vec::new(), |request, _| match request {
             Request::GetNode(_) => Ok(Response::Node(Box::new(node()))),
             Request::UpdateNode { change, .. } if change.if_room => {
-                let problem = Problem { path: "ispyb.1".into(), message: "there is no other node".into() };
-                let error = ApiError::new(ErrorCode::Conflict, "node h1 is not drained");
+                let problem = Problem {
+                    path: "ispyb.1".into(),
+                    message: message!(LoggedError { detail: "there is no other node" }),
+                };
+                let error = ApiError::new(
+                    ErrorCode::Conflict,
+                    message!(LoggedError { detail: "node h1 is not drained" }),
+                );
                 Err(ApiError { problems: vec![problem], ..error })
             }
             Request::UpdateNode { .. } => Ok(changed()),
@@ -439,7 +452,7 @@ async fn a_drain_that_neither_asks_nor_waits_warns_of_the_replicas() {
 async fn a_timeout_names_the_crash_also_without_progress() {
     let crashing = || {
         let mut view = view(TaskState::Restarting);
-        view.tasks[0].observed.message = "exited with code 3".into();
+        view.tasks[0].observed.message = message!(LoggedError { detail: "exited with code 3" });
         view
     };
     let site = Site::new();
@@ -483,12 +496,12 @@ async fn ctrl_c_after_a_wait_still_ends_the_command() {
         Request::GetService(_) if number == 0 => Ok(Response::Service(Box::new(running.clone()))),
         Request::GetService(_) => {
             is_gone.store(true, Ordering::SeqCst);
-            Err(ApiError::new(ErrorCode::NotFound, "gone"))
+            Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "gone" })))
         }
         // The question that follows the wait.
         Request::ListNodes if is_gone.load(Ordering::SeqCst) => {
             tell.notify_one();
-            Err(ApiError::new(ErrorCode::Unavailable, "there is no quorum"))
+            Err(ApiError::new(ErrorCode::Unavailable, message!(LoggedError { detail: "there is no quorum" })))
         }
         Request::RemoveService(_) => Ok(changed()),
         request => unexpected(request),
@@ -505,7 +518,7 @@ async fn ctrl_c_after_a_wait_still_ends_the_command() {
 async fn a_token_that_is_gone_does_not_keep_the_next_one_valid() {
     let site = Site::new();
     let script = |_: &Request, number| match number {
-        0 => Err(ApiError::new(ErrorCode::NotFound, "used up")),
+        0 => Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "used up" }))),
         _ => Ok(changed()),
     };
     let manager = site.manager(Vec::new(), script).await;
@@ -538,7 +551,10 @@ async fn a_change_is_tried_again_under_the_same_request_id() {
     let site = Site::new();
     let manager = site
         .manager(Vec::new(), |_, number| match number {
-            0 | 1 => Err(ApiError::new(ErrorCode::Unavailable, "an election is under way")),
+            0 | 1 => Err(ApiError::new(
+                ErrorCode::Unavailable,
+                message!(LoggedError { detail: "an election is under way" }),
+            )),
             _ => Ok(changed()),
         })
         .await;
@@ -615,7 +631,11 @@ async fn every_refusal_has_its_exit_code() {
     ];
     for (code, exit) in refusals {
         let site = Site::new();
-        let manager = site.manager(Vec::new(), move |_, _| Err(ApiError::new(code, "because of that"))).await;
+        let manager = site
+            .manager(Vec::new(), move |_, _| {
+                Err(ApiError::new(code, message!(LoggedError { detail: "because of that" })))
+            })
+            .await;
         site.run(&manager, &format!("{CREATE} --timeout 5s")).await.check(exit, &["because of that"]);
     }
 }
@@ -637,7 +657,10 @@ async fn a_conflict_with_the_clusters_own_bookkeeping_is_resolved_and_one_with_a
                     Ok(Response::Service(Box::new(view)))
                 }
                 Request::UpdateService { expected, .. } if *expected == Generation(2) => Ok(changed()),
-                Request::UpdateService { .. } => Err(ApiError::new(ErrorCode::Conflict, "it has changed")),
+                Request::UpdateService { .. } => Err(ApiError::new(
+                    ErrorCode::Conflict,
+                    message!(LoggedError { detail: "it has changed" }),
+                )),
                 request => unexpected(request),
             })
             .await;
@@ -720,9 +743,10 @@ async fn with_streams(site: &Site, count: usize, frames: Vec<LogFrame>) -> Manag
     let frames = frames.into_iter().map(|frame| (0, frame)).collect();
     site.manager(frames, move |request, number| match request {
         Request::Logs { .. } if number <= count => Ok(Response::LogPlan(vec![source("ispyb.1", None)])),
-        Request::Logs { options, .. } => {
-            Err(ApiError::new(ErrorCode::Conflict, format!("after {:?}", options.after)))
-        }
+        Request::Logs { options, .. } => Err(ApiError::new(
+            ErrorCode::Conflict,
+            message!(LoggedError { detail: format!("after {:?}", options.after) }),
+        )),
         Request::GetService(_) => Ok(Response::Service(Box::new(view(TaskState::Running)))),
         request => unexpected(request),
     })

@@ -9,6 +9,7 @@ use model::{
     id::{ClusterId, Generation, MemberId, NodeId, ServiceId, TaskId},
     identity::Identity,
     item::{FileMount, ItemKind, ItemSpec},
+    message,
     node::{Facts, Incarnation, Node, NodeSpec, NodeState},
     request::{
         ClusterStatus, ItemVersionView, ItemView, LogSource, MemberStatus, NodeView, Response, ServiceView,
@@ -16,6 +17,7 @@ use model::{
     service::{
         Mode, Release, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
     },
+    status::Message,
     task::{DesiredState, Exit, Inheritance, Observed, Task, TaskState},
     time::ClusterTime,
 };
@@ -72,7 +74,7 @@ pub fn task(state: TaskState) -> Task {
 /// A service whose rollout has failed.
 pub fn failed(state: RolloutState) -> ServiceView {
     let mut view = view(TaskState::CrashLoop);
-    view.tasks[0].observed.exit = Some(Box::new(Exit { code: 9, oom: false, message: String::new() }));
+    view.tasks[0].observed.exit = Some(Box::new(Exit { code: 9, oom: false, message: Message::NONE }));
     view.service.rollout = Some(Rollout {
         target: TemplateVersion(1),
         from: None,
@@ -80,7 +82,7 @@ pub fn failed(state: RolloutState) -> ServiceView {
         started: ClusterTime(2),
         since: ClusterTime(3),
         next_batch_at: ClusterTime(0),
-        message: "replica 1 crashed".into(),
+        message: message!(LoggedError { detail: "replica 1 crashed" }),
         deadline: None,
         counts_from: None,
         canary: None,
@@ -102,7 +104,7 @@ pub fn node() -> NodeView {
         facts: Facts { hostname: "h1".into(), ..Facts::default() },
         state: NodeState::Ready,
         since: ClusterTime(1),
-        message: String::new(),
+        message: Message::NONE,
         incarnation: Incarnation(1),
         joined: ClusterTime(1),
         certificate: 1,
@@ -153,7 +155,7 @@ pub fn with_migration() -> Service {
             at: ClusterTime(1),
             ended: None,
             result: ReleaseResult::Running,
-            message: String::new(),
+            message: Message::NONE,
             unprepared: false,
             hook_waits: false,
             former_ports: Vec::new(),

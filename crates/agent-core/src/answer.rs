@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use model::{
-    session::Assignment,
-    task::{DOES_NOT_END, HOOK_FAILED, PULLING, TaskState},
-    time::Instant,
-};
+use model::{session::Assignment, task::TaskState, time::Instant};
 
+use model::{
+    message,
+    status::{Message, ReasonCode},
+};
 use planted::Bug;
 
 use crate::{
@@ -71,7 +71,7 @@ fn succeeded(task: &mut Task, call: Call, outcome: OpOutcome, context: &mut Cont
             if view.labels.task == task.id {
                 task.looked(&view, context);
             } else {
-                task.reject(format!("the name of its container is taken by container {}", view.id));
+                task.reject(message!(ContainerNameTaken { container: view.id }));
             }
         }
         (Call::Remove { container }, _) => {
@@ -117,7 +117,7 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
         Call::LookByName if error.kind == EngineErrorKind::Conflict => {
             task.prepare.name_doubted = false;
             if task.is_wanted() {
-                task.reject(error.message.clone());
+                task.reject(error.to_message());
             }
         }
         Call::Stop { container } | Call::Remove { container } | Call::Look { container }
@@ -138,8 +138,12 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
                 container.stop_failures += u32::from(error.kind != EngineErrorKind::Unavailable);
             }
             if task.observed.state == TaskState::Stopping && error.kind != EngineErrorKind::Unavailable {
-                let why = if error.kind == EngineErrorKind::Timeout { LOCKED } else { &error.message };
-                task.observed.message = format!("{DOES_NOT_END}: {why}");
+                let why = if error.kind == EngineErrorKind::Timeout {
+                    message!(ContainerLocked)
+                } else {
+                    error.to_message()
+                };
+                task.observed.message = message!(ContainerDoesNotStop).because(why);
             }
             doubt(task, &call);
             task.pause_until = Some(context.now + PAUSE);
@@ -157,7 +161,7 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
                 task.pause_until = Some(context.now + PAUSE);
             } else {
                 let hook = if *to_standby { "on-standby" } else { "on-resume" };
-                container.hook_failure = format!("its {hook} {HOOK_FAILED}: {}", error.message).into();
+                container.hook_failure = message!(HookFailed { hook, detail: error.message });
             }
         }
         // It stays unexplained.
@@ -203,7 +207,7 @@ fn prepare_failed(
         Failure::Retry(pause) => {
             task.retry_at = Some(context.now + pause);
             if !pause.is_zero() {
-                error.message.clone_into(&mut task.observed.message);
+                task.observed.message = error.to_message();
             }
         }
         // What was made without an answer is looked for all the same: the task winds down, and nothing stays behind.
@@ -214,8 +218,8 @@ fn prepare_failed(
 /// Shows that the call is under way.
 pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
     match call {
-        Call::Pull => show(task, TaskState::Preparing, PULLING),
-        Call::Create | Call::Start { .. } => show(task, TaskState::Starting, ""),
+        Call::Pull => show(task, TaskState::Preparing, message!(PullingImage)),
+        Call::Create | Call::Start { .. } => show(task, TaskState::Starting, Message::NONE),
         Call::Stop { container } => {
             let unfit = task.is_wanted();
             if let Some(container) = task.containers.get_mut(container).filter(|c| c.phase == Phase::Running)
@@ -236,8 +240,8 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
         Call::Switch { container, to_standby } => {
             if let Some(container) = task.containers.get_mut(container) {
                 container.told_standby = Some(*to_standby);
-                if *std::mem::take(&mut container.hook_failure) == task.observed.message {
-                    task.observed.message.clear();
+                if std::mem::take(&mut container.hook_failure) == task.observed.message {
+                    task.observed.message = Message::NONE;
                 }
             }
         }
@@ -258,21 +262,18 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
     }
 }
 
-const LOCKED: &str = "the engine does not answer about it; does a docker cp or a file system hang?";
-const WAITS_FOR_PULL: &str = "waits for its turn to pull: ";
-
 /// Shows who pulls first.
-pub(crate) fn waits_for_pull(task: &mut Task, others: &str) {
+pub(crate) fn waits_for_pull(task: &mut Task, others: Message) {
     task.observed.attempt = task.attempt;
     task.observed.state = TaskState::Preparing;
-    task.observed.message = format!("{WAITS_FOR_PULL}{others}");
+    task.observed.message = message!(WaitsForPull).because(others);
 }
 
 /// A further try keeps the message: it says why there had to be one.
-fn show(task: &mut Task, state: TaskState, message: &str) {
+fn show(task: &mut Task, state: TaskState, message: Message) {
     task.observed.attempt = task.attempt;
-    if task.observed.state != state || task.observed.message.starts_with(WAITS_FOR_PULL) {
+    if task.observed.state != state || task.observed.message.is(ReasonCode::WaitsForPull) {
         task.observed.state = state;
-        message.clone_into(&mut task.observed.message);
+        task.observed.message = message;
     }
 }

@@ -4,11 +4,15 @@
 //! While the machine runs the mesh serves with what it has, also without managers and across a restart of this agent. After a reboot the
 //! managers are asked. A value lies here from the manager's answer to the next action and nowhere else.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use model::{
+    message,
     session::{AgentMessage, PortCertificate},
+    status::Message,
     time::Instant,
 };
 
@@ -25,7 +29,7 @@ struct Standing {
     /// Asked for on this connection, or to be asked for again at that time.
     asked: Option<(u64, Instant)>,
     /// Why there is none, or no newer one.
-    problem: Option<String>,
+    problem: Option<Message>,
 }
 
 /// The certificates of all ports that this node answers on, by their secrets.
@@ -82,8 +86,7 @@ impl Agent {
                 self.actions.push_back(Action::KeepCertificate { secret, version, value });
             }
             Err(why) => {
-                standing.problem =
-                    Some(format!("certificate {secret} does not come from the managers: {why}"));
+                standing.problem = Some(message!(CertificateNotDelivered { secret, detail: why }));
                 self.tell_certificate_problems();
             }
         }
@@ -103,7 +106,7 @@ impl Agent {
                 self.traffic.mesh_looks_again();
             }
             Err(why) => {
-                standing.problem = Some(format!("certificate {secret} cannot be kept in memory here: {why}"));
+                standing.problem = Some(message!(CertificateNotKept { secret, detail: why }));
             }
         }
         self.tell_certificate_problems();

@@ -3,11 +3,15 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use model::{
+    status::Message,
     task::{BoundPort, Health},
     time::Instant,
 };
 
-use crate::{engine::Cause, probes::Probing};
+use crate::{
+    engine::{Cause, CheckResult},
+    probes::Probing,
+};
 
 /// What a container does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +32,7 @@ pub(crate) struct Container {
     /// When the engine last described it.
     pub seen: Instant,
     /// What the health check said when it failed.
-    pub check: String,
+    pub check: CheckResult,
     /// When the kernel last killed one of its processes for memory.
     pub out_of_memory: Option<Instant>,
     /// When the engine last sent it a signal.
@@ -40,7 +44,7 @@ pub(crate) struct Container {
     /// That was read after its process had ended, which the next event tells.
     pub is_ending: bool,
     /// Why it was found unhealthy when its stop began.
-    pub stopped_for: String,
+    pub stopped_for: Message,
     /// Its log was searched for that since it was last well.
     pub examined: bool,
     /// Its health changed, or a list lacked it, since the last look began: the answer may be older.
@@ -60,7 +64,7 @@ pub(crate) struct Container {
     /// It was told that it stands by, or takes requests; `None`: nobody knows.
     pub told_standby: Option<bool>,
     /// How the hook that told it so has failed; empty if it has not.
-    pub hook_failure: Box<str>,
+    pub hook_failure: Message,
     /// Dumps that it reads, or copies from it after its end, that are under way.
     pub readers: u8,
     /// It ran already when this agent first saw it.
@@ -94,13 +98,13 @@ impl Container {
             started: None,
             health: Health::None,
             seen: Instant::default(),
-            check: String::new(),
+            check: CheckResult::default(),
             out_of_memory: None,
             signalled: None,
             ended_with_engine: false,
             cause: None,
             is_ending: false,
-            stopped_for: String::new(),
+            stopped_for: Message::NONE,
             examined: false,
             overtaken: false,
             doubted: false,
@@ -110,7 +114,7 @@ impl Container {
             diagnosed: false,
             remedied: None,
             told_standby: Some(false),
-            hook_failure: Box::default(),
+            hook_failure: Message::NONE,
             readers: 0,
             adopted: false,
             was_ready: false,

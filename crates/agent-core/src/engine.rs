@@ -9,11 +9,13 @@ use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
 use model::{
     container::ContainerSpec,
     id::TaskId,
+    message,
     probe::Diagnosis,
     registry::{DefaultRegistry, Login},
     route::NetworkRoute,
     service::ImagePin,
     session::ImageSource,
+    status::Message,
     storage::{SlotData, Storage},
     task::{BoundPort, Exit, Health},
 };
@@ -204,15 +206,11 @@ pub struct Cause {
 
 impl Cause {
     /// In words; `None` when it names nothing.
-    pub fn message(&self) -> Option<String> {
-        let ended = || self.signal.as_ref().map(|signal| format!("its process was ended by SIG{signal}"));
-        self.error.clone().or_else(ended)
+    pub fn message(&self) -> Option<Message> {
+        let ended = || self.signal.as_ref().map(|signal| message!(ProcessSignalled { signal }));
+        self.error.as_ref().map(|detail| message!(LoggedError { detail })).or_else(ended)
     }
 }
-
-/// Begins what is said in place of a check's output of a container that somebody has taken out of a
-/// network; the network's name follows.
-pub const DISCONNECTED: &str = "it was disconnected from network";
 
 /// The most of a health check's output that is kept: a line, not a page, since every change of it costs a commit.
 pub const MAX_CHECK_OUTPUT: usize = 240;
@@ -231,7 +229,7 @@ pub enum ContainerStatus {
         health: Health,
         /// What the check printed when it last failed: one line, at most [`MAX_CHECK_OUTPUT`]
         /// bytes. Empty unless unhealthy or unready.
-        check: String,
+        check: CheckResult,
         /// How long it has run.
         running_for: Duration,
     },
@@ -299,6 +297,10 @@ pub enum EngineErrorKind {
     PortTaken,
     /// A bind mount's source or a required volume does not exist.
     MountMissing,
+    /// The node lacks the path of a bind mount or device. The error's message is that path.
+    BindMissing,
+    /// The engine cannot give the container one of its devices.
+    DeviceUnavailable,
     /// Another orchestrator's container of the same service still writes to a volume, or a network
     /// that was removed still has the name or the addresses; that is waited for.
     InUse,
@@ -326,4 +328,31 @@ pub struct EngineError {
     pub kind: EngineErrorKind,
     /// What the engine said.
     pub message: String,
+}
+
+impl EngineError {
+    /// The error as the reason of a task.
+    pub fn to_message(&self) -> Message {
+        let detail = &self.message;
+        match self.kind {
+            EngineErrorKind::BindMissing => message!(BindSourceMissing { path: detail }),
+            EngineErrorKind::DeviceUnavailable => message!(DeviceUnavailable { detail }),
+            kind => message!(EngineFailed { detail, kind: format!("{kind:?}") }),
+        }
+    }
+}
+
+/// What the engine knows of a running container's health.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CheckResult {
+    /// The output of its last health check, at most [`MAX_CHECK_OUTPUT`] characters; empty without one.
+    Output(String),
+    /// Somebody has disconnected the container from this network.
+    Disconnected(String),
+}
+
+impl Default for CheckResult {
+    fn default() -> Self {
+        Self::Output(String::new())
+    }
 }

@@ -7,6 +7,7 @@ use model::{
     node::Facts,
     route::RouteVersion,
     session::{ManagerMessage, Seen},
+    status::Message,
     traffic::ServiceCounts,
 };
 
@@ -133,7 +134,7 @@ pub enum Event {
         /// Which part.
         of: Part,
         /// What.
-        problems: Vec<String>,
+        problems: Vec<Message>,
     },
     /// What the machine is; the fields about the engine are ignored (`EngineUp` and `EngineDown` say those).
     Facts(Facts),

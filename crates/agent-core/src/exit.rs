@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{container::ContainerSpec, task::Exit};
+use model::{container::ContainerSpec, message, status::Message, task::Exit};
 
 /// POSIX and Linux names of the signals 1 to 31.
 const SIGNALS: [&str; 31] = [
@@ -40,21 +40,21 @@ const SIGNALS: [&str; 31] = [
 ];
 
 /// The cause of an end.
-pub(crate) fn words(exit: &Exit, spec: Option<&ContainerSpec>) -> String {
+pub(crate) fn words(exit: &Exit, spec: Option<&ContainerSpec>) -> Message {
     if exit.oom {
         return match spec.map(|spec| spec.resources.memory_limit) {
             Some(limit) if limit > 0 => {
-                format!("killed by the kernel: out of memory, its limit is {}", bytes(limit))
+                message!(OutOfMemory { limit: bytes(limit) })
             }
-            _ => "killed by the kernel: the node was out of memory".to_owned(),
+            _ => message!(NodeOutOfMemory),
         };
     }
     match exit.code {
-        126 => "exited with code 126 (the command cannot be executed)".to_owned(),
-        127 => "exited with code 127 (often: a command was not found)".to_owned(),
+        126 => message!(CommandNotExecutable),
+        127 => message!(CommandNotFound),
         code => match signal(code) {
-            Some(name) => format!("ended by {name} (exit code {code})"),
-            None => format!("exited with code {code}"),
+            Some(name) => message!(EndedBySignal { signal: name, code }),
+            None => message!(Exited { code }),
         },
     }
 }
@@ -94,7 +94,7 @@ mod tests {
             resources: Resources { memory_limit, ..Default::default() },
             ..Default::default()
         };
-        assert_eq!(words(&Exit { code, oom, message: String::new() }, Some(&spec)), expected);
+        assert_eq!(words(&Exit { code, oom, message: Message::NONE }, Some(&spec)).as_str(), expected);
     }
 
     #[test]

@@ -8,7 +8,9 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use model::{
     id::TaskId,
+    message,
     session::{AgentMessage, FetchWish},
+    status::Message,
     time::Instant,
 };
 
@@ -41,7 +43,7 @@ pub(crate) struct Fetching {
     retry_at: Option<Instant>,
     /// Why it takes longer, once the last try failed.
     delayed: Option<String>,
-    outcome: Option<Result<(), String>>,
+    outcome: Option<Result<(), Message>>,
 }
 
 impl Fetching {
@@ -98,7 +100,7 @@ impl Agent {
             let name = wish.fetch;
             let known = old.remove(&name).filter(|fetching| fetching.wish == wish);
             if let Some(outcome) = known.as_ref().and_then(|known| known.outcome.clone()) {
-                self.tell(AgentMessage::Fetched { fetch: name, outcome });
+                self.tell_outcome(name, outcome);
             } else if let Some(why) = known.as_ref().and_then(|known| known.delayed.clone()) {
                 self.tell_delay(name, why);
             }
@@ -137,8 +139,7 @@ impl Agent {
             return self.call_for(name, EngineCall::FindImage { images, binds });
         }
         let Some(image) = wanted.pullable().map(Cow::into_owned) else {
-            let why = format!("it is not on this node, and {}", wanted.why_not());
-            return self.fetched(name, Err(why));
+            return self.fetched(name, Err(message!(FetchImpossible { why: wanted.why_not() })));
         };
         let service = fetching.wish.service;
         self.pulls.request(name, service, false);
@@ -182,11 +183,15 @@ impl Agent {
             Ok(_) => return self.fetched(name, Ok(())),
             Err(error) => {
                 fetching.failures += 1;
-                let lasting =
-                    error.kind == EngineErrorKind::MountMissing || (!looked && fetching.lasts(&error));
+                let lasting = matches!(
+                    error.kind,
+                    EngineErrorKind::MountMissing
+                        | EngineErrorKind::BindMissing
+                        | EngineErrorKind::DeviceUnavailable
+                ) || (!looked && fetching.lasts(&error));
                 fetching.retry_at = Some(now + prepare::pull_pause(fetching.failures));
                 if lasting {
-                    return self.fetched(name, Err(error.message));
+                    return self.fetched(name, Err(error.to_message()));
                 }
                 if fetching.delayed.as_ref().is_none_or(|told| !says_the_same(told, &error.message)) {
                     fetching.delayed = Some(error.message.clone());
@@ -199,18 +204,23 @@ impl Agent {
         self.dirty.insert(name);
     }
 
+    fn tell_outcome(&mut self, fetch: TaskId, outcome: Result<(), Message>) {
+        let why = Message::from(outcome.as_ref().err());
+        self.tell(AgentMessage::Fetched { fetch, outcome: outcome.map_err(|why| why.to_string()), why });
+    }
+
     fn tell_delay(&mut self, fetch: TaskId, why: String) {
         if self.session.open().is_some() {
             self.tell(AgentMessage::FetchDelayed { fetch, why });
         }
     }
 
-    fn fetched(&mut self, name: TaskId, outcome: Result<(), String>) {
+    fn fetched(&mut self, name: TaskId, outcome: Result<(), Message>) {
         if let Some(fetching) = self.fetches.get_mut(&name) {
             fetching.outcome = Some(outcome.clone());
         }
         self.pulls.release(name);
         self.end_pull(name);
-        self.tell(AgentMessage::Fetched { fetch: name, outcome });
+        self.tell_outcome(name, outcome);
     }
 }

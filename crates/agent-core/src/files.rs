@@ -5,12 +5,15 @@
 //! agent, needs no manager; after a reboot they are asked for again, and until they come the task waits and says for what. A value lies
 //! here from the manager's answer to the next action and nowhere else.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use model::{
     id::TaskId,
     item::{ItemKind, TaskFile},
+    message,
     session::{AgentMessage, FileAnswer},
     task::TaskState,
     time::Instant,
@@ -90,7 +93,7 @@ impl Agent {
                 (Some(now + AGAIN), None)
             }
             (Some(Standing::Refused { until, why }), _) if *until > now => {
-                (Some(*until), Some(format!("waits for {missing} from the managers: {why}")))
+                (Some(*until), Some(message!(FilesRefused { files: missing, detail: why })))
             }
             (_, Some(connection)) => {
                 let until = now + NEXT_PART;
@@ -98,9 +101,7 @@ impl Agent {
                 self.tell(AgentMessage::FileWish { task: id });
                 (Some(now + AGAIN), None)
             }
-            (_, None) => {
-                (None, Some(format!("waits for {missing} from the managers, which cannot be reached")))
-            }
+            (_, None) => (None, Some(message!(WaitsForManagers { files: missing }))),
         };
         if let Some(task) = self.tasks.get_mut(&id) {
             task.observed.attempt = task.attempt;
@@ -108,7 +109,7 @@ impl Agent {
             if task.observed.state != TaskState::Starting {
                 task.observed.state = TaskState::Preparing;
             }
-            let message = message.unwrap_or_else(|| format!("waits for {missing} from the managers"));
+            let message = message.unwrap_or_else(|| message!(WaitsForFiles { files: missing }));
             // What is stored is logged, and without managers only the log tells of it.
             if open.is_none() && task.observed.message != message {
                 task.unsaved = true;
@@ -144,7 +145,7 @@ impl Agent {
             FileAnswer::NotYet(why) => {
                 self.files.standings.insert(id, Standing::Refused { until: now + AGAIN, why });
             }
-            FileAnswer::Never(why) => task.reject(why),
+            FileAnswer::Never(why) => task.reject(message!(FilesDenied { detail: why })),
         }
     }
 
@@ -170,7 +171,7 @@ impl Agent {
                 self.files.standings.remove(&id);
                 if let Some(task) = self.tasks.get_mut(&id).filter(|task| task.is_wanted()) {
                     let what = words(task);
-                    task.reject(format!("{what} cannot be kept in memory here: {why}"));
+                    task.reject(message!(FilesNotKept { files: what, detail: why }));
                 }
             }
         }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use model::{id::TaskId, session::AgentMessage, time::Instant};
+use model::{id::TaskId, message, session::AgentMessage, time::Instant};
 
 use crate::{action::Action, agent::Agent, container::Phase, task::Task};
 
@@ -115,8 +115,7 @@ impl Agent {
     /// Whether a container may start.
     pub(crate) fn has_lease(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
         let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.may_start(now)) else { return Ok(()) };
-        task.observed.message =
-            "waits for its lease, which managers give while a majority of them is there".to_owned();
+        task.observed.message = message!(WaitsForOwnLease);
         self.starts.release(id);
         self.note_wait(id, now);
         // Its renewal looks at the task again.

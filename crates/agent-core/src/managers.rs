@@ -6,6 +6,7 @@ use model::{
     registry::DefaultRegistry,
     restore::{Checkpoint, RunningTask},
     session::{AgentMessage, Assignment, AssignmentSet, Fence, ManagerMessage, PROTOCOL, TaskReport},
+    status::Message,
     task::{DesiredState, Observed, TaskState},
     time::Instant,
 };
@@ -274,8 +275,8 @@ impl Agent {
             if task.on_switch(stands_by).is_none() {
                 for container in task.containers.values_mut() {
                     let has_turned = container.told_standby.replace(stands_by) != Some(stands_by);
-                    if has_turned && *std::mem::take(&mut container.hook_failure) == task.observed.message {
-                        task.observed.message.clear();
+                    if has_turned && std::mem::take(&mut container.hook_failure) == task.observed.message {
+                        task.observed.message = Message::NONE;
                     }
                 }
             }

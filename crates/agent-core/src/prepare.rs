@@ -4,10 +4,11 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use model::{
     container::PullPolicy,
+    message,
     registry::{DefaultRegistry, tells_registry, where_from},
     service::ImagePin,
     session::{Assignment, FetchWish},
-    task::NO_IMAGE,
+    status::Message,
 };
 
 use crate::{
@@ -57,7 +58,7 @@ pub(crate) enum Failure {
     /// Try again after a pause.
     Retry(Duration),
     /// Give up, for this reason.
-    Reject(String),
+    Reject(Message),
 }
 
 /// An image that is to be on this node: as it was declared, and with what is known of it.
@@ -127,16 +128,21 @@ impl<'a> Image<'a> {
     }
 
     /// Why it cannot be fetched, if it is not here and not [`pullable`](Self::pullable).
-    pub(crate) fn why_not(self) -> String {
+    pub(crate) fn why_not(self) -> Message {
         if self.pull == PullPolicy::Never {
-            "its pull policy is never".to_owned()
+            message!(PullPolicyNever)
         } else if self.name.starts_with("sha256:") {
-            "an id cannot be pulled".to_owned()
+            message!(ImageIdNotPullable)
         } else if self.registry.host().is_some() {
-            "no registry has it: load it here too".to_owned()
+            message!(ImageInNoRegistry)
         } else {
-            where_from(self.name)
+            message!(ImageWithoutRegistry { advice: where_from(self.name) })
         }
+    }
+
+    /// The node lacks an image that cannot be pulled.
+    fn not_here(self, image: &str) -> Message {
+        message!(ImageNotOnNode { image, why: self.why_not() })
     }
 }
 
@@ -198,7 +204,7 @@ impl Prepare {
             return Failure::Retry(Duration::ZERO);
         }
         let image = Image::of(assignment).pullable().unwrap_or_else(|| (&assignment.container.image).into());
-        let message = format!("{NO_IMAGE}{image}: {}", error.message);
+        let message = message!(ImageUnavailable { image }).because(error.to_message());
         if self.begun.explains(error) {
             self.refused_alone += 1;
             return Failure::Retry(pull_pause(self.refused_alone));
@@ -231,12 +237,8 @@ impl Prepare {
         self.starts += 1;
         let wanted = Image::of(assignment);
         match wanted.pullable() {
-            None => {
-                Failure::Reject(format!("{NO_IMAGE}{image} is not on this node, and {}", wanted.why_not()))
-            }
-            Some(_) if self.starts >= START_TRIES => {
-                Failure::Reject(format!("{NO_IMAGE}{image} is not there although it was pulled"))
-            }
+            None => Failure::Reject(wanted.not_here(image)),
+            Some(_) if self.starts >= START_TRIES => Failure::Reject(message!(ImageGoneAfterPull { image })),
             Some(_) => {
                 self.missing = true;
                 self.pulled = false;
@@ -249,9 +251,10 @@ impl Prepare {
     pub(crate) fn start_failed(&mut self, error: &EngineError) -> Failure {
         self.starts += 1;
         match error.kind {
-            EngineErrorKind::MountMissing | EngineErrorKind::Invalid => {
-                Failure::Reject(error.message.clone())
-            }
+            EngineErrorKind::MountMissing
+            | EngineErrorKind::BindMissing
+            | EngineErrorKind::DeviceUnavailable
+            | EngineErrorKind::Invalid => Failure::Reject(error.to_message()),
             EngineErrorKind::Unavailable => {
                 self.starts -= 1;
                 Failure::Retry(START_PAUSE)
@@ -260,7 +263,7 @@ impl Prepare {
                 self.starts -= 1;
                 Failure::Retry(VOLUME_PAUSE)
             }
-            _ if self.starts >= START_TRIES => Failure::Reject(error.message.clone()),
+            _ if self.starts >= START_TRIES => Failure::Reject(error.to_message()),
             _ => Failure::Retry(START_PAUSE * (1 << (self.starts - 1))),
         }
     }

@@ -10,7 +10,9 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use model::{
     id::TaskId,
+    message,
     probe::{Check, Probe, Probes},
+    status::Message,
     task::Health,
     time::Instant,
 };
@@ -20,14 +22,10 @@ use crate::{
     action::Action,
     agent::Agent,
     container::{Container, Phase},
-    engine::DISCONNECTED,
-    engine::MAX_CHECK_OUTPUT,
+    engine::{CheckResult, MAX_CHECK_OUTPUT},
     exit::seconds,
     task::Task,
 };
-
-/// Said of a container that runs on after the kernel has killed a process in it.
-const CHILD_KILLED: &str = "since its start the kernel has killed one of its processes: out of memory";
 
 /// A container that never answered well is asked so often, or as often as is declared.
 const STARTING_INTERVAL: Duration = Duration::from_millis(500);
@@ -89,6 +87,8 @@ struct Track {
     overdue: bool,
     /// What it said when it failed as often as it may.
     because: String,
+    /// The time within which a start-up probe has not succeeded.
+    missed: Option<Duration>,
 }
 
 /// The probes of one container.
@@ -124,6 +124,7 @@ impl Probing {
                 succeeded: false,
                 overdue: false,
                 because: String::new(),
+                missed: None,
             })
         });
         Self { tracks: declared.collect(), deadline: now + limit, limit }
@@ -174,8 +175,7 @@ impl Track {
     /// Start-up is given up: it was asked when it had to have started, and had not.
     fn gave_up(&mut self, limit: Duration, last: &str) {
         self.verdict = Some(false);
-        self.because =
-            bounded(format!("it did not start within {}; {}", seconds(limit), said("start-up", last)));
+        (self.missed, self.because) = (Some(limit), bounded(last.to_owned()));
     }
 
     /// When to ask again what was asked at `self.at`.
@@ -192,38 +192,48 @@ impl Track {
 
 impl Container {
     /// What the engine's check and the probes say together, and why: what its log names as the cause comes first.
-    pub(crate) fn fitness(&self) -> (Health, String) {
+    pub(crate) fn fitness(&self) -> (Health, Message) {
         let (health, why) = self.judged();
         // A signal is no cause here: it is the one by which what is unhealthy is stopped.
         match self.cause.as_ref().and_then(|cause| cause.error.as_ref()) {
-            Some(error) if matches!(health, Health::Unhealthy | Health::Unready) => {
-                (health, format!("{error}; {why}"))
+            Some(detail) if matches!(health, Health::Unhealthy | Health::Unready) => {
+                (health, message!(LoggedError { detail }).and(why))
             }
-            // Behind what is wrong now: it may be long ago.
-            _ if self.out_of_memory.is_some() && !why.is_empty() => {
-                (health, format!("{why}; {CHILD_KILLED}"))
-            }
-            _ if self.out_of_memory.is_some() => (health, CHILD_KILLED.to_owned()),
+            // The container runs on without that process, and nothing else would tell.
+            _ if self.out_of_memory.is_some() => (health, why.and(message!(ChildOutOfMemory))),
             _ => (health, why),
         }
     }
 
-    fn judged(&self) -> (Health, String) {
+    fn judged(&self) -> (Health, Message) {
         // Until then the deadline of its start counts, not the few failures that the engine allows.
         if self.health == Health::Unhealthy && self.has_started() {
             return (Health::Unhealthy, unfit_because(&self.check));
         }
-        let why = if self.health == Health::Unready { self.check.clone() } else { String::new() };
+        let why = match &self.check {
+            CheckResult::Output(detail) if self.health == Health::Unready => {
+                message!(HealthCheckOutput { detail })
+            }
+            _ => Message::NONE,
+        };
         let Some(probing) = &self.probing else { return (self.health, why) };
         if let Some(startup) = probing.track(Kind::Startup) {
             match startup.verdict {
                 Some(true) => {}
-                Some(false) => return (Health::Unhealthy, startup.because.clone()),
+                Some(false) => {
+                    let missed = startup
+                        .missed
+                        .map(|limit| message!(StartupDeadlineExceeded { limit: seconds(limit) }));
+                    return (
+                        Health::Unhealthy,
+                        Message::from(missed).and(said("start-up", &startup.because)),
+                    );
+                }
                 None => return (Health::Starting, said("start-up", &startup.because)),
             }
         }
         if probing.track(Kind::WarmUp).is_some_and(|track| track.verdict.is_none()) {
-            return (Health::Starting, "it is being warmed up".to_owned());
+            return (Health::Starting, message!(WarmingUp));
         }
         if let Some(liveness) = probing.track(Kind::Liveness).filter(|track| track.verdict == Some(false)) {
             return (Health::Unhealthy, said("liveness", &liveness.because));
@@ -240,7 +250,7 @@ impl Container {
         }
         match self.health {
             Health::Starting | Health::Unready => (self.health, why),
-            _ => (Health::Healthy, String::new()),
+            _ => (Health::Healthy, Message::NONE),
         }
     }
 }
@@ -254,18 +264,16 @@ impl Container {
 }
 
 /// Why a container counts as unhealthy by the engine's check.
-fn unfit_because(check: &str) -> String {
-    if check.is_empty() {
-        "its health check failed again and again".to_owned()
-    } else if check.starts_with(DISCONNECTED) {
-        check.to_owned()
-    } else {
-        format!("its health check says: {check}")
+fn unfit_because(check: &CheckResult) -> Message {
+    match check {
+        CheckResult::Output(output) if output.is_empty() => message!(HealthCheckFailing),
+        CheckResult::Output(output) => message!(HealthCheckFailed { output }),
+        CheckResult::Disconnected(network) => message!(NetworkDisconnected { network }),
     }
 }
 
-fn said(probe: &str, because: &str) -> String {
-    if because.is_empty() { String::new() } else { format!("its {probe} probe says: {because}") }
+fn said(probe: &str, output: &str) -> Message {
+    if output.is_empty() { Message::NONE } else { message!(ProbeFailed { probe, output }) }
 }
 
 fn bounded(mut said: String) -> String {
@@ -371,7 +379,8 @@ impl Agent {
         let Some(container) = task.containers.get_mut(&name) else { return };
         // The engine's verdict is from the time of the start, and changes only with its next check.
         let is_early = kind == Kind::Startup && container.health == Health::Unhealthy;
-        let with_check = |()| if is_early { Err(unfit_because(&container.check)) } else { Ok(()) };
+        let with_check =
+            |()| if is_early { Err(unfit_because(&container.check).to_string()) } else { Ok(()) };
         let answer = answer.map(|answer| answer.and_then(with_check));
         let (Some(probing), Some(probe)) = (&mut container.probing, of_kind(&spec.probes, kind)) else {
             return;

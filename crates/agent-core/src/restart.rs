@@ -6,7 +6,9 @@
 use std::{collections::VecDeque, time::Duration};
 
 use model::{
+    message,
     service::{RestartCondition, RestartPolicy},
+    status::Message,
     time::Instant,
 };
 use planted::Bug;
@@ -59,7 +61,7 @@ pub(crate) enum Verdict {
     /// Not started again.
     Failed {
         /// Why not, beyond the end itself.
-        reason: Option<String>,
+        reason: Option<Message>,
     },
 }
 
@@ -97,7 +99,7 @@ pub(crate) fn judge(
     Verdict::Restart { after, crash_loop: history.failures >= CRASH_LOOP_AFTER }
 }
 
-fn exhausted(policy: &RestartPolicy, history: &mut History, now: Instant) -> Option<String> {
+fn exhausted(policy: &RestartPolicy, history: &mut History, now: Instant) -> Option<Message> {
     let allowed = policy.max_attempts?;
     let forgotten = |at: &Instant| !policy.window.is_zero() && now.since(*at) > policy.window;
     while history.restarts.front().is_some_and(forgotten) || history.restarts.len() > MAX_RESTARTS_KEPT {
@@ -106,12 +108,12 @@ fn exhausted(policy: &RestartPolicy, history: &mut History, now: Instant) -> Opt
     if history.restarts.len() < usize::try_from(allowed).unwrap_or(usize::MAX) {
         return None;
     }
-    let window = match policy.window {
-        Duration::ZERO => String::new(),
-        window => format!(" within {}", crate::exit::seconds(window)),
-    };
-    let restarts = if allowed == 1 { "restart" } else { "restarts" };
-    Some(format!("gave up after {allowed} {restarts}{window}"))
+    let window =
+        model::status::optional((!policy.window.is_zero()).then(|| crate::exit::seconds(policy.window)));
+    Some(match allowed {
+        1 => message!(RestartLimitOfOne { window }),
+        _ => message!(RestartLimitReached { allowed, window }),
+    })
 }
 
 fn pause(policy: &RestartPolicy, failures: u32, rng: &mut ChaCha8Rng) -> Duration {
@@ -243,7 +245,10 @@ mod tests {
     fn restarts_beyond_the_allowed_number_within_the_window_fail() {
         let policy = RestartPolicy { max_attempts: Some(2), ..Default::default() };
         let verdicts = pauses(&policy, &[CRASH; 3]);
-        assert_eq!(verdicts[2], Verdict::Failed { reason: Some("gave up after 2 restarts".into()) });
+        assert_eq!(
+            verdicts[2],
+            Verdict::Failed { reason: Some(message!(LoggedError { detail: "gave up after 2 restarts" })) }
+        );
         let long = End { ran: Duration::from_secs(100), ..CRASH };
         let windowed = RestartPolicy { window: Duration::from_secs(150), ..policy };
         assert!(pauses(&windowed, &[long; 9]).iter().all(|v| matches!(v, Verdict::Restart { .. })));

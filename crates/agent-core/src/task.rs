@@ -8,13 +8,12 @@ use std::{collections::BTreeMap, time::Duration};
 use model::{
     container::ContainerSpec,
     id::{ServiceId, TaskId},
+    message,
     probe::Diagnosis,
     service::RestartCondition,
     session::Assignment,
-    task::{
-        Attempt, DesiredState, Exit, FOUND_ENDED, Health, MAX_ATTEMPTS_KEPT, Observed, STOPPED_FROM_OUTSIDE,
-        TaskState,
-    },
+    status::Message,
+    task::{Attempt, DesiredState, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, TaskState},
     time::Instant,
 };
 use rand_chacha::ChaCha8Rng;
@@ -446,11 +445,11 @@ impl Task {
         let ran = container.started.map_or(Duration::ZERO, |started| context.now.since(started));
         let killed = code == 137 || container.cause.as_ref().is_some_and(|cause| cause.signal.is_some());
         let lacked_memory = has_just_lacked_memory(container, context.now);
-        let mut exit = Exit { code, oom: lacked_memory && killed, message: String::new() };
+        let mut exit = Exit { code, oom: lacked_memory && killed, message: Message::NONE };
         // A start script ends with a code of its own when its JVM was killed.
         if lacked_memory && !killed {
             let child = exit::words(&Exit { oom: true, ..exit.clone() }, self.spec());
-            exit.message = format!("one of its processes was {child}; {}", exit::words(&exit, self.spec()));
+            exit.message = message!(ChildKilled { cause: child }).and(exit::words(&exit, self.spec()));
         }
         self.ended(id, exit, ran, false, context);
     }
@@ -464,7 +463,7 @@ impl Task {
         let unexplained =
             |attempt: &Attempt| attempt.container == id && attempt.exit.code == 137 && !attempt.exit.oom;
         let Some(index) = self.observed.attempts.iter().position(unexplained) else { return };
-        let exit = Exit { code: 137, oom: true, message: String::new() };
+        let exit = Exit { code: 137, oom: true, message: Message::NONE };
         self.amend(index, Exit { message: exit::words(&exit, self.spec()), ..exit });
     }
 
@@ -479,7 +478,7 @@ impl Task {
         let index = self.observed.attempts.iter().position(unexplained);
         if let Some((index, cause)) = index.zip(message).filter(|_| is_news) {
             let exit = self.observed.attempts[index].exit.clone();
-            self.amend(index, Exit { message: format!("{cause}; {}", exit.message), ..exit });
+            self.amend(index, Exit { message: cause.and(&exit.message), ..exit });
         }
     }
 
@@ -488,7 +487,9 @@ impl Task {
         let observed = &mut self.observed;
         let before = std::mem::replace(&mut observed.attempts[index].exit, exit.clone());
         if index + 1 == observed.attempts.len() {
-            observed.message = observed.message.replacen(&before.message, &exit.message, 1);
+            if let Some(notes) = observed.message.parts().strip_prefix(&before.message.parts()[..]) {
+                observed.message = exit.message.clone().and(Message::join(notes));
+            }
             observed.exit = Some(Box::new(exit));
         }
         self.unsaved = true;
@@ -499,7 +500,7 @@ impl Task {
         let Some(container) = self.containers.get(id) else { return };
         if container.phase == Phase::Running {
             let ran = container.started.map_or(Duration::ZERO, |started| context.now.since(started));
-            let message = "its container was removed by somebody else".to_owned();
+            let message = message!(ContainerRemoved);
             self.ended(id, Exit { code: 137, oom: false, message }, ran, false, context);
         }
         self.containers.remove(id);
@@ -522,8 +523,8 @@ impl Task {
         let stable = if container.has_started() { ran } else { Duration::ZERO };
         // It may have recovered while it was stopped.
         let why = Some(container.fitness().1).filter(|why| !why.is_empty());
-        let unhealthy =
-            unfit.then(|| format!("unhealthy: {}", why.as_ref().unwrap_or(&container.stopped_for)));
+        let unhealthy = unfit
+            .then(|| message!(StoppedAsUnhealthy).because(why.as_ref().unwrap_or(&container.stopped_for)));
         let was_well = unfit && container.fitness().0 != Health::Unhealthy;
         let named = container.cause.clone();
         // An agent that has begun anew knows no lease yet, and stops nothing for want of one.
@@ -558,16 +559,18 @@ impl Task {
         // The next lease may have come while it was being stopped for want of one.
         let unleased = (exit.code == 137 || may_be_asked) && self.lacks_lease(context.now)
             || was_well && self.lease().is_some();
-        let outside = match exit.code {
-            _ if was_stopped => STOPPED_FROM_OUTSIDE,
+        let with_origin = |cause: Message| match exit.code {
+            _ if was_stopped => cause.and(message!(StoppedFromOutside)),
             // An engine that starts stops what it finds running, and gives 255 to what it finds
             // dead.
-            0 | 137 | 143 | 255 if away && is_unexplained && (failed || is_replica) => FOUND_ENDED,
-            _ => "",
+            0 | 137 | 143 | 255 if away && is_unexplained && (failed || is_replica) => {
+                message!(FoundEnded { cause })
+            }
+            _ => cause,
         };
         let message = match unleased {
-            true => "no manager renewed its lease".to_owned(),
-            false => unhealthy.unwrap_or_else(|| self.cause(&exit, named, may_be_stopped) + outside),
+            true => message!(LeaseExpired),
+            false => unhealthy.unwrap_or_else(|| with_origin(self.cause(&exit, named, may_be_stopped))),
         };
         let exit = Exit { message, ..exit };
         self.remember(Attempt { number: attempt, container: id.to_owned(), ran, exit });
@@ -580,7 +583,7 @@ impl Task {
     }
 
     /// Why a container ended. What the kernel killed for memory has no better cause.
-    fn cause(&self, exit: &Exit, named: Option<Cause>, may_be_stopped: bool) -> String {
+    fn cause(&self, exit: &Exit, named: Option<Cause>, may_be_stopped: bool) -> Message {
         if !exit.message.is_empty() {
             return exit.message.clone();
         }
@@ -588,15 +591,14 @@ impl Task {
             assignment.restart.condition == RestartCondition::Any && self.is_wanted()
         };
         let unasked = exit.code == 0 && !exit.oom && self.assignment.as_ref().is_some_and(runs_for_ever);
-        let asked = if unasked && !may_be_stopped { ", though nobody stopped it" } else { "" };
-        let mut end = exit::words(exit, self.spec()) + asked;
+        let mut end = exit::words(exit, self.spec());
+        if unasked && !may_be_stopped {
+            end = message!(ExitedUnasked { cause: end });
+        }
         if let Some(spec) = self.spec().filter(|_| exit.code == 137 && !exit.oom && !self.is_wanted()) {
-            end += &format!("; it had {} s to stop (--stop-grace-period)", spec.stop_grace().as_secs());
+            end = end.and(message!(StopGraceExceeded { seconds: spec.stop_grace().as_secs() }));
         }
-        match named.filter(|_| !exit.oom).and_then(|cause| cause.message()) {
-            Some(cause) => format!("{cause}; {end}"),
-            None => end,
-        }
+        Message::from(named.filter(|_| !exit.oom).and_then(|cause| cause.message())).and(end)
     }
 
     fn remember(&mut self, attempt: Attempt) {
@@ -623,7 +625,7 @@ impl Task {
                 observed.restarts = observed.restarts.saturating_add(1);
                 observed.message = match after {
                     Duration::ZERO => cause,
-                    after => format!("{cause}; next attempt in {}", exit::seconds(after)),
+                    after => cause.and(message!(NextAttempt { delay: exit::seconds(after) })),
                 };
                 self.attempt = self.attempt.saturating_add(1);
                 self.prepare = Prepare::again(&observed.image);
@@ -631,20 +633,17 @@ impl Task {
             }
             Verdict::Completed => {
                 observed.state = TaskState::Completed;
-                observed.message.clear();
+                observed.message = Message::NONE;
             }
             Verdict::Failed { reason } => {
                 observed.state = TaskState::Failed;
-                observed.message = match reason {
-                    Some(reason) => format!("{cause}; {reason}"),
-                    None => cause,
-                };
+                observed.message = cause.and(reason);
             }
         }
     }
 
     /// The node cannot run it: the managers choose another place.
-    pub(crate) fn reject(&mut self, message: String) {
+    pub(crate) fn reject(&mut self, message: Message) {
         self.observed.state = TaskState::Rejected;
         self.observed.message = message;
         self.unsaved = true;
@@ -661,7 +660,7 @@ impl Task {
             Some((spec.image.clone(), flaw))
         });
         if let Some((image, flaw)) = flaw {
-            self.reject(format!("a signature of image {image} does not hold on this node: {flaw}"));
+            self.reject(message!(SignatureInvalid { image, detail: flaw }));
         }
     }
 
@@ -694,7 +693,7 @@ impl Task {
         let observed = &mut self.observed;
         if observed.state != TaskState::Running || observed.container != id {
             observed.state = TaskState::Running;
-            observed.message.clear();
+            observed.message = Message::NONE;
             self.prepare = Prepare::default();
         }
         if health == Health::Healthy {
@@ -710,7 +709,7 @@ impl Task {
         }
         let is_well = matches!(health, Health::None | Health::Healthy);
         if !hook_failure.is_empty() && is_well {
-            observed.message = hook_failure.into();
+            observed.message = hook_failure;
         }
         observed.attempt = self.attempt;
         observed.container = id;
@@ -753,7 +752,7 @@ impl Task {
             if self.resumed {
                 self.observed.attempt = self.observed.attempt.max(self.attempt);
             }
-            self.observed.message.clear();
+            self.observed.message = Message::NONE;
             self.observed.health = Health::None;
             self.unsaved = true;
         }

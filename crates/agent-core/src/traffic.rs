@@ -20,6 +20,7 @@ use model::{
     traffic::ServiceCounts,
 };
 
+use model::{message, status::Message};
 use planted::Bug;
 
 use crate::{
@@ -80,7 +81,7 @@ pub(crate) struct Traffic {
     changed: bool,
     /// Where this node's mesh listens for others; fixed by the configuration.
     listen: Option<String>,
-    problems: BTreeMap<Part, Vec<String>>,
+    problems: BTreeMap<Part, Vec<Message>>,
 }
 
 impl Traffic {
@@ -104,7 +105,7 @@ impl Traffic {
     }
 
     /// What the node cannot do at the moment, for its facts.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    pub(crate) fn problems(&self) -> Vec<Message> {
         self.problems.values().flatten().take(MAX_PROBLEMS).cloned().collect()
     }
 
@@ -218,18 +219,15 @@ impl Agent {
         self.traffic.changed = true;
     }
 
-    pub(crate) fn note_problems(&mut self, of: Part, problems: Vec<String>) {
-        let shortened = problems.into_iter().map(|mut problem| {
-            problem.truncate(problem.floor_char_boundary(MAX_PROBLEM));
-            problem
-        });
+    pub(crate) fn note_problems(&mut self, of: Part, problems: Vec<Message>) {
+        let shortened = problems.into_iter().map(|problem| problem.clipped(MAX_PROBLEM));
         self.traffic.problems.insert(of, shortened.collect());
         self.refresh_facts();
     }
 
     /// Without a mesh there is nothing to wait for: its connections ended with it.
     pub(crate) fn mesh_down(&mut self, reason: &str) {
-        self.note_problems(Part::Mesh, vec![format!("the mesh process ended: {reason}")]);
+        self.note_problems(Part::Mesh, vec![message!(ProxyEnded { detail: reason })]);
         self.traffic.up = false;
         let draining = self.tasks.iter_mut().filter(|(_, task)| matches!(task.drain, Drain::Until(_)));
         for (id, task) in draining {

@@ -7,11 +7,15 @@ use model::{
     id::{ClusterId, NodeId, TaskId},
     printable::on_one_line,
     service::Slot,
-    task::{REPLACED_BEFORE_RESTORE, TaskState},
+    task::TaskState,
     time::Instant,
     volume_copy::missing_message,
 };
 
+use model::{
+    message,
+    status::{Message, ReasonCode},
+};
 use planted::Bug;
 
 use crate::{
@@ -34,6 +38,17 @@ const HOLDS_START: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// How long the removal of a container waits at most for other containers' starts.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
+
+/// The reasons for which a task has waited before its turn to start.
+const WAITS: [ReasonCode; 7] = [
+    ReasonCode::WaitsForAddresses,
+    ReasonCode::WaitsForResource,
+    ReasonCode::WaitsForPull,
+    ReasonCode::WaitsForFiles,
+    ReasonCode::FilesRefused,
+    ReasonCode::WaitsForManagers,
+    ReasonCode::WaitsForOwnLease,
+];
 
 impl Agent {
     /// Looks at every task that something happened to, and at those whose turn it has become by it.
@@ -58,7 +73,7 @@ impl Agent {
         }
         for id in self.warmups.waiting() {
             if let Some(task) = self.tasks.get_mut(&id).filter(|task| task.observed.message.is_empty()) {
-                task.observed.message = "waits until others with a start-up probe have started here".into();
+                task.observed.message = message!(WaitsForStartupSlot);
                 self.reports.note(id, &task.observed, now);
             }
         }
@@ -160,7 +175,7 @@ impl Agent {
                     if let Some(task) =
                         self.tasks.get_mut(&id).filter(|it| is_held_up && it.observed.message.is_empty())
                     {
-                        answer::waits_for_pull(task, "this node pulls other images first");
+                        answer::waits_for_pull(task, message!(NodePullsOthers));
                         self.note_wait(id, now);
                     }
                 } else if self.has_leave(id, &call, now) {
@@ -204,7 +219,7 @@ impl Agent {
                     self.has_required_volumes(id, now)?;
                     return self.files_ready(id, now).inspect_err(|_| self.note_wait(id, now));
                 };
-                task.observed.message = format!("waits for this node's addresses in network {name}");
+                task.observed.message = message!(WaitsForAddresses { network: name });
                 self.starts.release(id);
                 Err(None)
             }
@@ -223,7 +238,7 @@ impl Agent {
             return Ok(());
         };
         if wanted.slot == Slot::HOOK {
-            task.reject("the managers were restored or recovered, and it may have run since".to_owned());
+            task.reject(message!(MayHaveRunBeforeRestore));
             self.starts.release(id);
             self.note_wait(id, now);
             return Err(None);
@@ -231,12 +246,7 @@ impl Agent {
         let Some(volume) = wanted.container.mounts.iter().find_map(Mount::exclusive_volume) else {
             return Ok(());
         };
-        task.observed.message = format!(
-            "{REPLACED_BEFORE_RESTORE}: volume {volume} may have moved, or be of a newer release. See \
-             orchctl volume ls; then volume set-home {volume} OTHER-NODE, or to start here: service update {} \
-             --force, with the --image that ran last",
-            wanted.service_name
-        );
+        task.observed.message = message!(ReplacedBeforeRestore { volume, service: wanted.service_name });
         // In the backup it runs, and what is only assigned is not reported.
         (task.observed.state, task.observed.attempt) = (TaskState::Preparing, task.attempt);
         self.starts.release(id);
@@ -269,7 +279,7 @@ impl Agent {
     fn is_free(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
         let Some(what) = self.tasks.get(&id).and_then(|own| self.still_taken(id, own)) else { return Ok(()) };
         if let Some(task) = self.tasks.get_mut(&id) {
-            task.observed.message = format!("waits for {what} that another container still has");
+            task.observed.message = message!(WaitsForResource { resource: what });
             // The managers stop the replica once the hook's container exists.
             if task.is_exclusive_hook()
                 && let Some((container, _)) = task.current()
@@ -331,8 +341,8 @@ impl Agent {
             self.warmups.request(id, task.service, task.is_failing());
             if !self.warmups.holds(id) {
                 // It has its lease, its volumes and its files by now.
-                if task.observed.message.starts_with("waits for ") {
-                    task.observed.message.clear();
+                if WAITS.into_iter().any(|reason| task.observed.message.is(reason)) {
+                    task.observed.message = Message::NONE;
                 }
                 self.starts.release(id);
                 return false;
@@ -371,7 +381,7 @@ impl Agent {
             PullDecision::Wait(until, queued) => {
                 self.timers.insert((until, id));
                 if let Some(task) = self.tasks.get_mut(&id).filter(|_| queued) {
-                    answer::waits_for_pull(task, "other nodes pull first");
+                    answer::waits_for_pull(task, message!(OtherNodesPull));
                     self.reports.note(id, &task.observed, now);
                 }
                 false

@@ -191,7 +191,7 @@ impl Story {
                 .world
                 .container_of(task.0)
                 .is_some_and(|id| matches!(self.world.engine.containers[&id].phase, Phase::Running { .. }));
-            let lost = |o: &Observed| o.state == TaskState::Rejected && o.message == "lost";
+            let lost = |o: &Observed| o.state == TaskState::Rejected && o.message.as_str() == "lost";
             let rejected = observed.as_ref().is_some_and(lost);
             let expected = wanted.desired == DesiredState::Running && !rejected;
             assert_eq!(running, expected, "seed {}: task {task}: {observed:?}", self.seed);

@@ -71,7 +71,7 @@ fn creates(world: &World) -> usize {
 
 fn observed(world: &World) -> (TaskState, String) {
     let (_, observed) = world.agent.tasks().find(|(id, _)| *id == TASK).expect("it is assigned");
-    (observed.state, observed.message.clone())
+    (observed.state, observed.message.to_string())
 }
 
 /// Answers calls until such a one is the next.
@@ -182,7 +182,7 @@ fn crash_needs_no_manager_and_a_reboot_waits_for_one() {
     assert_eq!(creates(&world), made, "nothing is in memory");
     assert!(observed(&world).1.contains("waits for secret db"), "{}", observed(&world).1);
     let (_, record) = world.ledger.records.first().expect("a record");
-    assert!(record.observed.message.contains("waits for secret db"), "what is stored is logged");
+    assert!(record.observed.message.as_str().contains("waits for secret db"), "what is stored is logged");
     let asked = wishes(&world);
     world.open_session();
     world.assign();

@@ -110,7 +110,7 @@ fn lease_that_comes_during_the_stop_is_still_the_cause_of_it() {
     world.advance(end.since(world.now) - Duration::from_secs(1));
     renew(&mut world);
     let (_, observed) = world.agent.tasks().next().expect("it is assigned");
-    assert_eq!(observed.attempts[0].exit.message, "no manager renewed its lease");
+    assert_eq!(observed.attempts[0].exit.message.as_str(), "no manager renewed its lease");
 }
 
 #[test]

@@ -35,6 +35,8 @@ fn every_script_tells_what_happens() {
     let mut differing = Vec::new();
     for path in paths {
         let expected = fs::read_to_string(&path).unwrap();
+        // No decision may depend on words, so messages are printed as their reasons.
+        model::status::scramble_messages(true);
         let actual = play(&expected);
         if std::env::var_os("UPDATE").is_some() {
             fs::write(&path, actual).unwrap();

@@ -78,7 +78,7 @@ fn a_signature_of_another_image_or_of_changed_words_ends_the_task_before_anythin
         let (_, observed) = world.agent.tasks().find(|(id, _)| *id == TASK).expect("it is assigned");
         assert_eq!(observed.state, TaskState::Rejected, "{}", observed.message);
         assert!(
-            observed.message.contains(why) && observed.message.contains("does not hold"),
+            observed.message.as_str().contains(why) && observed.message.as_str().contains("does not hold"),
             "{}",
             observed.message
         );

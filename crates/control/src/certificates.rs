@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     acme::{Acme, Certificate, authority_for},
     item::ItemKind,
+    message,
     request::Waiting,
     route::IngressPort,
     service::Service,
+    status::Message,
     time::ClusterTime,
 };
 use store::Store;
+
+use crate::words::subject;
 
 /// A certificate that some port wants, and its next order.
 #[derive(Debug)]
@@ -77,13 +81,11 @@ pub(crate) fn waiting(store: &Store, service: &Service) -> Vec<Waiting> {
     let late = |(secret, host): (String, &String)| {
         let (why, since) = match (authority_for(store.acme(), host), store.certificate(&secret)) {
             (None, _) => {
-                let why = format!(
-                    "no authority is declared that issues a certificate for {host}: orchctl acme set NAME --directory URL"
-                );
+                let why = message!(NoAcmeAuthority { host });
                 (why, service.updated)
             }
             (Some(authority), None) => {
-                (format!("a certificate for {host} is ordered from {}", authority.spec.name), service.updated)
+                (message!(CertificateOrdered { host, authority: authority.spec.name }), service.updated)
             }
             (_, Some(known)) => {
                 let mut ports = service.spec.ports.iter().filter(|port| port.presents(&secret));
@@ -91,24 +93,22 @@ pub(crate) fn waiting(store: &Store, service: &Service) -> Vec<Waiting> {
                 (late(known, host, has_another, store.time())?, known.since)
             }
         };
-        Some(Waiting::new(format!("service {}", service.spec.name), why, since))
+        Some(Waiting::new(subject(service), why, since))
     };
     wanted.into_iter().filter(|_| !store.is_rehearsal()).filter_map(late).collect()
 }
 
-fn late(known: &Certificate, host: &str, has_another: bool, now: ClusterTime) -> Option<String> {
+fn late(known: &Certificate, host: &str, has_another: bool, now: ClusterTime) -> Option<Message> {
     let Certificate { authority, problem, ends, due, .. } = known;
     let old = match ends {
-        ClusterTime(0) if has_another => "until then its port presents that of its other hosts",
-        ClusterTime(0) => "until then its port refuses TLS",
-        ends if *ends > now => "the old one serves until then",
-        _ => &format!("the old one has ended, and {}", Waiting::IS_REFUSED),
+        ClusterTime(0) if has_another => message!(OtherCertificateServes),
+        ClusterTime(0) => message!(PortRefusesTls),
+        ends if *ends > now => message!(OldCertificateServes),
+        _ => message!(OldCertificateExpired),
     };
     if !problem.is_empty() {
         let minutes = due.since(now).as_secs() / 60 + 1;
-        return Some(format!(
-            "{authority} has issued no certificate for {host}: {problem}; it is asked again within {minutes} min, {old}"
-        ));
+        return Some(message!(CertificateOrderFailed { authority, host, problem, minutes, meanwhile: old }));
     }
-    (*ends <= now).then(|| format!("a certificate for {host} is ordered from {authority}; {old}"))
+    (*ends <= now).then(|| message!(CertificateReordered { host, authority, meanwhile: old }))
 }

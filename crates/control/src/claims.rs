@@ -23,6 +23,7 @@ use std::{
 use model::{
     command::Decision,
     id::{NodeId, ServiceId, TaskId},
+    message,
     node::{Availability, Node, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
     task::{Inheritance, PendingReason, Task, TaskState},
@@ -203,8 +204,7 @@ pub(crate) fn refused(
             && store.node(claim.node).is_some_and(|node| template.placement.admits(node))
     };
     if let Some(first) = claims.places.iter().find(is_in_the_way).and_then(|it| store.service(it.service)) {
-        reason.message.push_str("; room is kept for service ");
-        reason.message.push_str(&first.spec.name);
+        reason.message = reason.message.clone().and(message!(RoomKept { service: first.spec.name }));
     }
     if let Some(until) = claims.until {
         pass.wake(until, Key::Service(want.service.id));

@@ -2,13 +2,13 @@
 
 use model::{
     counted::{GPU, is_device, is_one_of},
+    message,
     node::{Availability, Node, NodeState},
     service::TaskTemplate,
+    status::{Message, Reason},
     task::{PendingReason, Task},
 };
 use store::Store;
-
-use crate::scheduler::filter::SHORT;
 
 /// Nodes, and tasks of each, that are named; of more it is said that there are more.
 const MAX_NAMED: usize = 4;
@@ -17,8 +17,11 @@ const MAX_NAMED: usize = 4;
 const MAX_WAITING: usize = 256;
 
 /// What is missing of the first name that a template asks for and no node had enough of; `None`: it waits for something else.
-pub(crate) fn taken(store: &Store, template: &TaskTemplate, reason: &PendingReason) -> Option<String> {
-    let short = |name: &&String| reason.filters.iter().any(|count| count.filter == format!("{SHORT} {name}"));
+pub(crate) fn taken(store: &Store, template: &TaskTemplate, reason: &PendingReason) -> Option<Message> {
+    let short = |name: &&String| {
+        let mut filters = reason.filters.iter().filter_map(|count| count.filter.reason());
+        filters.any(|filter| matches!(filter, Reason::InsufficientResource { resource } if resource == *name))
+    };
     let name = template.container.counted.keys().find(short)?;
     if store.pending_tasks().nth(MAX_WAITING).is_some() {
         return None;
@@ -31,16 +34,16 @@ pub(crate) fn taken(store: &Store, template: &TaskTemplate, reason: &PendingReas
     };
     let called = if name == GPU { "GPUs" } else { name };
     let having = store.nodes().filter(admits).filter(|node| all_of(node, name) > 0);
-    let nodes: Vec<String> =
+    let nodes: Vec<Message> =
         having.take(MAX_NAMED + 1).map(|node| on_node(store, node, name, called)).collect();
     match nodes.len() {
-        0 => Some(format!("no node that it may run on has {called}")),
-        1..=MAX_NAMED => Some(nodes.join("; ")),
-        _ => Some(format!("{}; and so on", nodes[..MAX_NAMED].join("; "))),
+        0 => Some(message!(NoNodeHasResource { resource: called })),
+        1..=MAX_NAMED => Some(Message::join(nodes)),
+        _ => Some(Message::join(&nodes[..MAX_NAMED]).and(message!(AndSoOn))),
     }
 }
 
-fn on_node(store: &Store, node: &Node, name: &str, called: &str) -> String {
+fn on_node(store: &Store, node: &Node, name: &str, called: &str) -> Message {
     let all = all_of(node, name);
     let host = &node.facts.hostname;
     let holders = store.tasks_on_node(node.id).filter(|task| task.may_have_container());
@@ -48,7 +51,7 @@ fn on_node(store: &Store, node: &Node, name: &str, called: &str) -> String {
     let holders: Vec<_> = holders.collect();
     let taken: u64 = holders.iter().map(|(held, _)| *held).sum();
     if taken == 0 {
-        return format!("{host} has {all} {called}");
+        return message!(NodeHasResource { node: host, all, resource: called });
     }
     let slot = |task: &Task| {
         let service = store.service(task.service).map_or("?", |service| &service.spec.name);
@@ -59,9 +62,7 @@ fn on_node(store: &Store, node: &Node, name: &str, called: &str) -> String {
         Some((slot(task), task.devices.iter().find(is_it)?))
     });
     if let Some((holder, device)) = unlisted {
-        return format!(
-            "{host} gives none of that kind out while {holder} has {device}, which it no longer lists"
-        );
+        return message!(DeviceUnlisted { node: host, holder, device });
     }
     let mut names: Vec<String> = holders.iter().map(|(_, task)| slot(task)).collect();
     // The same tasks are told in the same words.
@@ -70,7 +71,7 @@ fn on_node(store: &Store, node: &Node, name: &str, called: &str) -> String {
     if holders.len() > MAX_NAMED {
         names.push("others".to_owned());
     }
-    format!("{taken} of {all} {called} of {host} are taken by {}", names.join(", "))
+    message!(ResourceTaken { taken, all, resource: called, node: host, holders: names.join(", ") })
 }
 
 fn all_of(node: &Node, name: &str) -> u64 {

@@ -11,7 +11,9 @@ use model::{
     cron::{Cron, CronStep, MAX_BESIDE, Overlap, RunState},
     id::{CronId, ServiceId},
     job::{JobState, JobStatus},
+    message,
     service::Service,
+    status::Message,
     task::Task,
     time::ClusterTime,
 };
@@ -27,9 +29,6 @@ use crate::{
 /// For how long a run waits for the one before to be stopped; well within the minute that it may be
 /// late.
 const MAKES_WAY: Duration = Duration::from_secs(30);
-
-/// Follows the name of the job for which a time is left out.
-pub(crate) const OF_FORMER: &str = " of a removed cron of this name goes on";
 
 /// Looks at a cron.
 pub(crate) fn look(pass: &mut Pass<'_>, id: CronId) {
@@ -73,24 +72,24 @@ fn decide(
     cron: &Cron,
     due: ClusterTime,
 ) -> (ClusterTime, Option<ClusterTime>, CronStep) {
-    let skip = |message: String| CronStep::Skip { message };
+    let skip = |message: Message| CronStep::Skip { message };
     let schedule = match Schedule::parse(&cron.spec.schedule, &cron.spec.zone) {
         Ok(schedule) => schedule,
         Err((path, wrong)) => {
-            return (due, None, skip(format!("{path}: {wrong}; declare it anew")));
+            return (due, None, skip(message!(CronScheduleInvalid { path, detail: wrong })));
         }
     };
     let next = schedule.next(pass.now);
     let Some(last) = newest(pass, cron, &schedule, due) else {
         let late = pass.now.since(due).as_secs();
-        return (due, next, skip(format!("no manager decided in time: it is {late} s late")));
+        return (due, next, skip(message!(CronRunLate { seconds: late })));
     };
-    let missed = (last != due).then_some("the times before it were missed");
-    let skip = |why: String| skip(missed.iter().fold(why, |why, missed| format!("{why}; {missed}")));
+    let missed = (last != due).then(|| message!(EarlierRunsMissed));
+    let skip = |why: Message| skip(why.and(missed.clone()));
     if cron.spec.overlap == Overlap::Forbid
         && let Some(run) = pass.store.run_of_former_cron(cron)
     {
-        return (last, next, skip(format!("job {}{OF_FORMER}", run.spec.name)));
+        return (last, next, skip(message!(JobOfRemovedCron { job: run.spec.name })));
     }
     let running: Vec<ServiceId> = pass.store.running_jobs(cron).map(|service| service.id).collect();
     let beside = match cron.spec.overlap {
@@ -100,13 +99,13 @@ fn decide(
     };
     if running.len() >= beside && !planted::is(Bug::CronOverlaps) {
         let message = match running.len() {
-            1 => "the run before it still goes on".into(),
-            many => format!("{many} runs before it still go on"),
+            1 => message!(PreviousRunActive),
+            many => message!(PreviousRunsActive { count: many }),
         };
         return (last, next, skip(message));
     }
     let replaces = if cron.spec.overlap == Overlap::Replace { running } else { Vec::new() };
-    let message = missed.unwrap_or_default().to_owned();
+    let message = missed.unwrap_or_default();
     (last, next, CronStep::Start { job: ServiceId(pass.ids.next()), replaces, message })
 }
 

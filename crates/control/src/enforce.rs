@@ -1,9 +1,11 @@
 //! Which tasks must leave their node: it is drained, or its labels no longer meet the service's constraints.
 
 use model::{
+    message,
     node::{Availability, NodeState},
     placement::Constraint,
     service::{ReleaseResult, Service, TemplateVersion},
+    status::Message,
     task::Task,
 };
 use store::Store;
@@ -11,13 +13,13 @@ use store::Store;
 use crate::{home, reconcile::slot::node_of};
 
 /// Why the task must leave its node; `None` when it may stay. A node that cannot be heard is not judged.
-pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Option<String> {
+pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Option<Message> {
     let node = node_of(store, task)?;
     if node.state == NodeState::Down {
         return None;
     }
     if node.spec.availability == Availability::Drain {
-        return Some(format!("node {} is drained", node.facts.hostname));
+        return Some(message!(NodeDrained { node: node.facts.hostname }));
     }
     if let Some(why) = home::moved(store, service, task) {
         return Some(why);
@@ -27,7 +29,7 @@ pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Optio
         return None;
     }
     let broken = constraints(store, service, task)?.find(|it| !it.admits(node))?;
-    Some(format!("node {} no longer meets {broken}", node.facts.hostname))
+    Some(message!(ConstraintNoLongerMet { node: node.facts.hostname, constraint: broken }))
 }
 
 /// Those that a task is held to: the new ones, if it was let stay when they changed.

@@ -10,10 +10,12 @@ use model::{
     external::address_of,
     id::NodeId,
     job::JobStatus,
-    node::{Availability, HIDDEN_CONTAINERS, MAX_VOLUMES, Node, NodeClass, NodeState},
-    request::Waiting,
+    message,
+    node::{Availability, MAX_VOLUMES, Node, NodeClass, NodeState},
+    request::{Aspect, Waiting},
     service::{Mode, Promotion, RolloutState, Service, Slot},
-    task::{DOES_NOT_END, DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
+    status::{Message, ReasonCode, SubjectKind, optional},
+    task::{DesiredState, Health, Task, TaskState},
     time::ClusterTime,
     version::is_unsupported,
     volume::Volume,
@@ -35,7 +37,7 @@ use crate::{
     slots, sole_writer,
     update::{hook, message_parts},
     upgrade, volume_backup,
-    words::{node_name, slot_name, times, with_cause},
+    words::{cause, node_name, slot_name, subject, times},
 };
 
 /// Beyond so many lines a service has one for its replicas; the others are counted in one line.
@@ -46,7 +48,7 @@ const MAX_SUBJECTS: usize = 2_000;
 const STANDING_TOKEN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Sentences about a service, job, cron, task or node, the most telling first; empty when nothing of that name exists.
-pub fn explain(store: &Store, reference: &str) -> Vec<String> {
+pub fn explain(store: &Store, reference: &str) -> Vec<Message> {
     let known = store.cron_by_name(reference).map(|known| cron(store, known)).unwrap_or_default();
     if let Ok(service) = store.resolve_service(reference) {
         return [explain_service(store, service), known].concat();
@@ -73,13 +75,8 @@ fn namesakes(store: &Store, name: &str) -> Option<Waiting> {
         .iter()
         .map(|node| format!("{}{}", node.id, if node.state == NodeState::Down { " (down)" } else { "" }))
         .collect();
-    let why = format!(
-        "{} nodes have this name, and commands take their ids instead: {}. Give one another hostname in its agent.toml, or \
-         forget one that is gone: orchctl node rm ID",
-        nodes.len(),
-        ids.join(", ")
-    );
-    Some(Waiting::new(format!("node {name}"), why, newest))
+    let why = message!(NodeNameAmbiguous { count: nodes.len(), ids: ids.join(", ") });
+    Some(Waiting::new(SubjectKind::Node.named(name), why, newest))
 }
 
 /// Everything that waits, and why. Linear in the number of tasks that are wanted or on their way out.
@@ -100,8 +97,7 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     let (all, mut kept, mut subjects) = (list.len(), 0, BTreeSet::new());
     let mut hides_subjects = false;
     list.retain(|waiting| {
-        let subject = waiting.what.split(" slot ").next().unwrap_or_default();
-        let is_first = subjects.insert(subject.to_owned());
+        let is_first = subjects.insert((waiting.object.clone(), waiting.aspect == Aspect::Rollout));
         let stays = kept < if is_first { MAX_SUBJECTS } else { MAX_WAITING };
         hides_subjects |= is_first && !stays;
         kept += usize::from(stays);
@@ -109,8 +105,9 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     });
     let more = all - list.len();
     if more > 0 {
-        let what = format!("{more} {}", if hides_subjects { "more" } else { "more replicas" });
-        list.push(Waiting::new(what, "see `orchctl ps`".into(), store.time()));
+        let aspect = if hides_subjects { Aspect::More(more) } else { Aspect::MoreReplicas(more) };
+        let why = message!(ListTruncated);
+        list.push(Waiting::of(SubjectKind::Cluster.named("others"), aspect, why, store.time()));
     }
     list
 }
@@ -123,40 +120,39 @@ fn ends_soon(token: &DeployToken, now: ClusterTime) -> Option<Waiting> {
     if !is_relied_on || now < since {
         return None;
     }
-    let ends = match token.expires > now {
-        true => format!("it ends within {} h", token.expires.since(now).as_secs().div_ceil(3600)),
-        false => "it has ended".to_owned(),
-    };
     let name = &token.spec.name;
-    let why = format!("{ends}: give its pipeline a new one, then: orchctl deploy-token rm {name}");
-    Some(Waiting::new(format!("deploy-token {name}"), why, since))
+    let why = match token.expires > now {
+        true => {
+            message!(DeployTokenExpiring { hours: token.expires.since(now).as_secs().div_ceil(3600), name })
+        }
+        false => message!(DeployTokenExpired { name }),
+    };
+    Some(Waiting::new(SubjectKind::Cluster.named(format!("deploy-token {name}")), why, since))
 }
 
 /// An alert that nobody hears.
 fn undelivered(delivery: &Delivery) -> Option<Waiting> {
     let Delivery { alert, problem, since, .. } = delivery;
-    let why = format!("cannot be delivered: {problem}; try it: orchctl alert test {alert}");
-    (!problem.is_empty()).then(|| Waiting::new(format!("alert {alert}"), why, *since))
+    let why = message!(AlertUndelivered { problem, alert });
+    (!problem.is_empty()).then(|| Waiting::new(SubjectKind::Alert.named(alert), why, *since))
 }
 
 fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
-    let name = &service.spec.name;
-    let kind = if service.job.is_some() { "job" } else { "service" };
     let mut list = Vec::new();
     if service.removing {
         let tasks =
             store.tasks_of_service(service.id).filter(|task| !task.observed.state.is_terminal()).count();
         let writer =
             store.tasks_of_service(service.id).find_map(|it| sole_writer::delays_removal(store, service, it));
-        let cause = writer.unwrap_or_else(|| format!("{tasks} tasks have not ended yet"));
-        let why = format!("{}: {cause}", Waiting::IS_REMOVED);
-        list.push(Waiting::new(format!("{kind} {name}"), why, service.updated));
+        let cause = writer.unwrap_or_else(|| message!(TasksNotEnded { tasks }));
+        let why = message!(Removing).because(cause);
+        list.push(Waiting::new(subject(service), why, service.updated));
         return list;
     }
     if let Some(rollout) = &service.rollout
         && let Some(why) = rollout_sentence(store, service)
     {
-        list.push(Waiting::new(format!("{}{name}", Waiting::ROLLOUT_OF), why, rollout.since));
+        list.push(Waiting::of(subject(service), Aspect::Rollout, why, rollout.since));
     }
     let serves =
         store.replicas_of_service(service.id).any(|task| task.is_active() && is_healthy(store, task));
@@ -170,7 +166,7 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
         };
         let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
         let (why, since) = why.map(|why| (why, since())).or_else(|| ends_often(store, task))?;
-        Some(Waiting::new(format!("{kind} {name} slot {}", slot_name(store, task.slot)), why, since))
+        Some(Waiting::of(subject(service), Aspect::Slot(slot_name(store, task.slot)), why, since))
     });
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));
@@ -200,22 +196,23 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
     let constraints = &service.spec.template.placement.constraints;
     let fails = constraints.iter().filter_map(|constraint| {
         let failing = store.nodes().filter(|node| !constraint.admits(node)).count();
-        (failing > 0).then(|| format!("{failing} fail constraint {constraint}"))
+        (failing > 0).then(|| {
+            message!(NodesFiltered { nodes: failing, filter: message!(ConstraintNotMet { constraint }) })
+        })
     });
-    let mut fails: Vec<String> = fails.collect();
+    let mut fails: Vec<Message> = fails.collect();
     let closed = store.nodes().filter(|node| service.spec.template.placement.admits(node)).count();
     if closed > 0 && !fails.is_empty() {
-        fails.push(format!("{closed} down, paused or drained"));
+        fails.push(message!(NodesFiltered { nodes: closed, filter: message!(NodeUnavailable) }));
     }
     let why = match fails.is_empty() {
-        true => format!("none of {nodes} nodes takes tasks"),
-        false => format!("none of {nodes} nodes fits: {}", fails.join(", ")),
+        true => message!(NoNodeTakesTasks { nodes }),
+        false => message!(NoNodeFits { nodes, filters: fails }),
     };
     // Alerts tell one outage from the next by this.
     let since =
         store.tasks_of_service(service.id).map(|task| task.since).fold(service.updated, ClusterTime::max);
-    let kind = if service.job.is_some() { "job" } else { "service" };
-    Some(Waiting::new(format!("{kind} {}", service.spec.name), why, since))
+    Some(Waiting::new(subject(service), why, since))
 }
 
 /// The workstations that a global service is for and that are off, which is nobody's problem.
@@ -229,76 +226,72 @@ fn switched_off<'a>(store: &'a Store, service: &'a Service) -> impl Iterator<Ite
 }
 
 /// What follows later without anything being wrong.
-fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = String> {
+fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = Message> {
     let off: Vec<&str> = switched_off(store, service).map(|node| &*node.facts.hostname).collect();
-    let off = (!off.is_empty()).then(|| format!("workstations that are off: {}", off.join(", ")));
+    let off = (!off.is_empty()).then(|| message!(WorkstationsOff { nodes: off.join(", ") }));
     let frozen = frozen_behind(store, service).filter(|_| service.is_rolled_out());
     let is_behind = |task: &&Task| service.is_rolled_out() && task.is_active() && !store.is_current(task);
     let behind = || store.replicas_of_service(service.id).filter(is_behind);
     let needed = behind().next().and_then(|_| needs::missing(store, service));
     let behind = behind().filter_map(|task| node_of(store, task));
     let paused = behind.filter(|node| node.spec.availability == Availability::Pause);
-    let paused: BTreeSet<_> =
-        paused.map(|node| format!("node {}, which is paused", node.facts.hostname)).collect();
+    let paused: BTreeSet<_> = paused.map(|node| message!(PausedNode { node: node.facts.hostname })).collect();
     let upgrade = service.is_rolled_out().then(|| awaited_upgrade(store, service)).flatten();
     let awaited = frozen.into_iter().chain(paused).chain(upgrade).chain(needed);
-    off.into_iter().chain(awaited.map(|what| format!("the last release waits for {what}")))
+    off.into_iter().chain(awaited.map(|what| message!(LastReleaseWaits { awaited: what })))
 }
 
 fn waiting_node(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<Waiting> {
-    let what = format!("node {}", node.facts.hostname);
+    let what = SubjectKind::Node.named(&node.facts.hostname);
     let problems = node.facts.own_problems();
     let why = match (node.state, node.spec.availability) {
-        (NodeState::Down, _) if is_unsupported(&node.facts.agent) => format!(
-            "down: its agent has version {}, which the managers refuse; upgrade it: orchctl upgrade",
-            node.facts.agent
-        ),
-        (NodeState::Down, _) => match node.facts.full_disk() {
+        (NodeState::Down, _) if is_unsupported(&node.facts.agent) => {
+            message!(AgentVersionRefused { version: node.facts.agent })
+        }
+        (NodeState::Down, _) => {
             // An agent that cannot store ends.
-            Some(full) => format!("down: {}; it last said that {full}", node.message),
-            None => format!("down: {}", node.message),
-        },
-        (NodeState::Joining, _) => "joined, but its agent has not connected yet".into(),
+            let full = node.facts.full_disk().map(|cause| message!(NodeLastReported { cause }));
+            message!(NodeDown).because(&node.message).and(full)
+        }
+        (NodeState::Joining, _) => message!(NodeNeverConnected),
         // Other problems follow from this one.
         (NodeState::Ready, _) if !node.facts.engine_ok => {
-            let hidden = node.facts.problems.iter().find(|problem| problem.starts_with(HIDDEN_CONTAINERS));
-            hidden.map_or("its container engine does not answer", |problem| problem).into()
+            let hidden = node.facts.problems.iter().find(|problem| problem.is(ReasonCode::HiddenContainers));
+            hidden.cloned().unwrap_or_else(|| message!(EngineDown))
         }
         (NodeState::Ready, Availability::Drain) if problems.is_empty() => drain_sentence(store, node, stuck)?,
-        (NodeState::Ready, _) if !problems.is_empty() => problems.join("; "),
-        (NodeState::Ready, _) if node.facts.volumes.len() >= MAX_VOLUMES * 9 / 10 => format!(
-            "it has {} named volumes or more; of over {MAX_VOLUMES} any may be missed, and its service start elsewhere \
-             on an empty one: remove some (orchctl volume ls)",
-            MAX_VOLUMES * 9 / 10
-        ),
+        (NodeState::Ready, _) if !problems.is_empty() => Message::join(problems),
+        (NodeState::Ready, _) if node.facts.volumes.len() >= MAX_VOLUMES * 9 / 10 => {
+            message!(TooManyVolumes { count: MAX_VOLUMES * 9 / 10, max_volumes: MAX_VOLUMES })
+        }
         (NodeState::Ready, _) => return None,
     };
     let unfit_since = node.unfit_since.filter(|_| node.state == NodeState::Ready);
     Some(Waiting::new(what, why, unfit_since.map_or(node.since, |since| since.max(node.since))))
 }
 
-fn drain_sentence(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<String> {
+fn drain_sentence(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<Message> {
     let left = store.tasks_on_node(node.id).filter(|task| !task.observed.state.is_terminal()).count();
-    let sentence = (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))?;
+    let sentence = (left > 0).then(|| message!(NodeDraining { tasks: left }))?;
     let find = || stuck_on_all(store, without_standby(store), &[], store.time());
     let all = node.spec.drains_if_room.then(|| stuck.get_or_init(find));
     Some(match all.and_then(|all| all.get(&node.id)?.first()) {
         Some(Stuck { replica, why, .. }) => {
             let name = &node.facts.hostname;
-            format!(
-                "{sentence}; {replica} has no other place ({why}); orchctl node drain --force {name} stops it"
-            )
+            sentence.and(message!(DrainBlocked { replica, why, node: name }))
         }
-        None => sentence + &failed_successor(store, node).unwrap_or_default(),
+        None => sentence.and(failed_successor(store, node)),
     })
 }
 
 /// Why an active task is not (or may not stay) where it should be, or which hook has failed in a task.
-fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
+fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<Message> {
     // The application's timers then run twice, or not at all, and no probe tells.
-    let failed_hook = || task.observed.message.contains(HOOK_FAILED).then(|| with_cause(task));
+    let failed_hook = || task.observed.message.has(ReasonCode::HookFailed).then(|| cause(task));
     if !task.is_active() {
-        return failed_hook().filter(|_| task.stands_by()).map(|cause| format!("stands by{cause}"));
+        return failed_hook()
+            .filter(|_| task.stands_by())
+            .map(|cause| message!(StandbyHookFailed).because(cause));
     }
     let template = service.template_of(task.template);
     let home = || {
@@ -308,13 +301,13 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
             home::Home::At { node, volume } => home::joined_again(store, service, *node, volume),
             _ => None,
         });
-        Some(waits + &then.map_or_else(String::new, |then| format!("; {then}")))
+        Some(waits.and(then))
     };
     if let Some(pending) = &task.pending {
         let taken = template.and_then(|template| counted::taken(store, template, pending));
-        let more = taken.map_or_else(String::new, |taken| format!("; {taken}"));
+
         let waits = leased(store, service, task).or_else(|| home::how_to_give_up(store, service, task.slot));
-        return waits.or_else(home).or_else(|| Some(pending.message.clone() + &more));
+        return waits.or_else(home).or_else(|| Some(pending.message.clone().and(taken)));
     }
     if is_on_lost_node(store, task) {
         // People switch workstations off.
@@ -323,10 +316,10 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
             return None;
         }
         let node = node_of(store, task).map_or_else(
-            || "a removed node".into(),
+            || message!(RemovedNode),
             |node| {
                 let down = store.time().since(node.since).as_secs();
-                format!("node {}, down {down} s", node.facts.hostname)
+                message!(DownNode { node: node.facts.hostname, seconds: down })
             },
         );
         let mut others = store.tasks_of_slot(service.id, task.slot).filter(|other| other.id != task.id);
@@ -334,14 +327,14 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         let given_up = service.job.as_ref().and_then(|_| job::given_up_at(store, task, store.time()));
         return Some(match service.spec.mode {
             _ if task.slot == Slot::HOOK => {
-                format!("is on {node}; nobody knows how far it came, so it does not begin elsewhere")
+                message!(HookOnLostNode { node })
             }
-            Mode::Global => format!("waits for {node}"),
+            Mode::Global => message!(WaitsForLostNode { node }),
             Mode::Replicated(_) if let Some(at) = given_up => {
-                format!("is on {node}; it is given up in {} s", at.since(store.time()).as_secs())
+                message!(JobOnLostNode { node, seconds: at.since(store.time()).as_secs() })
             }
             Mode::Replicated(_) if let Some(next) = successor => {
-                format!("is on {node}; its replacement starts on node {}", node_name(store, next))
+                message!(ReplacementStarting { node, successor_node: node_name(store, next) })
             }
             Mode::Replicated(_) => home()
                 .or_else(|| {
@@ -350,70 +343,56 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
                 })
                 .or_else(|| leased(store, service, task))
                 .or_else(|| {
-                    Some(format!(
-                        "is on {node}; its replacement waits for {}",
-                        needs::missing(store, service)?
-                    ))
+                    Some(message!(ReplacementWaits { node, awaited: needs::missing(store, service)? }))
                 })
-                .unwrap_or_else(|| format!("waits for {node}; no other node fits")),
+                .unwrap_or_else(|| message!(NoReplacementFits { node })),
         });
     }
     if let Some(node) = node_of(store, task).filter(|node| !node.facts.engine_ok) {
         let name = &node.facts.hostname;
-        return Some(format!("is in an unknown state: the container engine of node {name} does not answer"));
+        return Some(message!(EngineUnreachable { node: name }));
     }
-    let needed =
-        || needs::missing(store, service).map_or_else(String::new, |why| format!("; it needs {why}"));
+    let needed = || needs::missing(store, service).map(|awaited| message!(NeedsDependency { awaited }));
     match (task.observed.state, task.observed.health) {
         (TaskState::Assigned | TaskState::Preparing | TaskState::Starting, _)
-            if !matches!(&*task.observed.message, "" | PULLING) =>
+            if task.observed.message.some().is_some_and(|message| !message.is(ReasonCode::PullingImage)) =>
         {
-            Some(format!("has not started yet{}", with_cause(task)))
+            Some(message!(NotStarted).because(cause(task)))
         }
-        (TaskState::CrashLoop, _) => Some(format!("ends again and again{}{}", with_cause(task), needed())),
-        (TaskState::Running, Health::Unhealthy) => Some(format!("is unhealthy{}", with_cause(task))),
-        (TaskState::Running, Health::Unready) => {
-            Some(format!("is not ready{}{}", with_cause(task), needed()))
-        }
+        (TaskState::CrashLoop, _) => Some(message!(CrashLooping).because(cause(task)).and(needed())),
+        (TaskState::Running, Health::Unhealthy) => Some(message!(Unhealthy).because(cause(task))),
+        (TaskState::Running, Health::Unready) => Some(message!(NotReady).because(cause(task)).and(needed())),
         (TaskState::Running, Health::Starting) if !task.observed.message.is_empty() => {
-            Some(format!("has not started yet{}", with_cause(task)))
+            Some(message!(NotStarted).because(cause(task)))
         }
-        (TaskState::Running, _) if failover::is_filling(store, service) => {
-            Some("reads its backup, and gets no requests until then".into())
-        }
+        (TaskState::Running, _) if failover::is_filling(store, service) => Some(message!(ReadingBackup)),
         _ if let Some(fault) = slots::fault_beside_old(store, service, task) => {
-            Some(format!("was given up, and runs beside the replica before it: {fault}"))
+            Some(message!(GivenUpBesidePrevious).because(fault))
         }
         _ => enforce::must_leave(store, service, task)
             .map(|why| match node_of(store, task).filter(|node| node.spec.drains_if_room) {
-                Some(node) => format!(
-                    "{why}; waits for its turn to move, or for room: orchctl why {}",
-                    node.facts.hostname
-                ),
-                None => format!("{why}; waits for its turn to move"),
+                Some(node) => why.and(message!(WaitsForTurnOrRoom { node: node.facts.hostname })),
+                None => why.and(message!(WaitsForTurn)),
             })
-            .or_else(|| Some(format!("runs{}", failed_hook()?))),
+            .or_else(|| Some(message!(ResumeHookFailed).because(failed_hook()?))),
     }
 }
 
 /// Why a replica does not serve although nothing is waited for: it was given up, or, while no other
 /// one `serves`, it is between two crashes or before its first good health check.
-fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<String> {
+fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<Message> {
     if service.job.is_some() || task.slot == Slot::HOOK || is_on_lost_node(store, task) {
         return None;
     }
     if task.observed.state == TaskState::Failed {
-        return is_given_up(store, service, task)
-            .then(|| format!("{}{}", Waiting::GIVEN_UP, with_cause(task)));
+        return is_given_up(store, service, task).then(|| message!(GivenUp).because(cause(task)));
     }
     let has_ended = task.observed.restarts > 0 || task.observed.state == TaskState::Restarting;
-    let cause = last_end(task).map_or_else(|| with_cause(task), |end| format!(": {end}"));
+    let cause = last_end(task).map_or_else(|| cause(task), Message::clone);
     match (task.observed.state, task.observed.health) {
         _ if serves || !task.is_active() => None,
-        _ if has_ended => Some(format!("is being restarted{cause}")),
-        (TaskState::Running, Health::Starting) => {
-            Some("has not started yet: its health check has not passed".into())
-        }
+        _ if has_ended => Some(message!(Restarting).because(cause)),
+        (TaskState::Running, Health::Starting) => Some(message!(FirstHealthCheckPending)),
         _ => None,
     }
 }
@@ -437,21 +416,18 @@ pub fn keeps_slot(store: &Store, service: &Service, task: &Task) -> bool {
 }
 
 /// Why a replica on a lost node is not replaced yet.
-fn leased(store: &Store, service: &Service, task: &Task) -> Option<String> {
+fn leased(store: &Store, service: &Service, task: &Task) -> Option<Message> {
     let times = (ClusterTime(0), store.time());
     lease::held(store, service, &service.spec.template, (task.slot, None), times).map(|held| held.why)
 }
 
-fn explain_service(store: &Store, service: &Service) -> Vec<String> {
+fn explain_service(store: &Store, service: &Service) -> Vec<Message> {
     let mut lines = vec![summary(store, service)];
-    lines.extend(rollout_sentence(store, service).map(|why| format!("rollout: {why}")));
+    lines.extend(rollout_sentence(store, service).map(|why| message!(RolloutStatus).because(why)));
     lines.extend(
-        home::stopped_for_move(store, service)
-            .map(|volume| format!("it is stopped until volume {volume} has moved")),
+        home::stopped_for_move(store, service).map(|volume| message!(StoppedForVolumeMove { volume })),
     );
-    lines.extend(loads::by(store, service).map(|(volume, _)| {
-        format!("it reads a dump into volume {volume}: its probes stop no replica, and releases wait")
-    }));
+    lines.extend(loads::by(store, service).map(|(volume, _)| message!(LoadingDump { volume })));
     lines.extend(needs_what_is_gone(store, service));
     lines.extend(home::reads_apart(store, service));
     lines.extend(local_data::describe(store, service));
@@ -459,10 +435,14 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     lines.extend(standby(store, service));
     lines.extend(follows_later(store, service));
     lines.extend(
-        waiting_service(store, service).into_iter().filter(|w| !w.what.starts_with(Waiting::ROLLOUT_OF)).map(
+        waiting_service(store, service).into_iter().filter(|waiting| waiting.aspect != Aspect::Rollout).map(
             |waiting| {
                 let age = store.time().since(waiting.since).as_secs();
-                format!("{}: {} (for {age} s)", waiting.what, waiting.why)
+                message!(WaitingFor {
+                    subject: waiting.aspect.describe(&waiting.object),
+                    why: waiting.why,
+                    seconds: age
+                })
             },
         ),
     );
@@ -479,61 +459,57 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     if let Some(last) = newest.max_by_key(|task| (task.since, task.id)) {
         let slot = slot_name(store, last.slot);
         let minutes = store.time().since(last.since).as_secs() / 60;
-        let age = if minutes > 1 { format!(", {minutes} min ago") } else { String::new() };
-        lines.push(format!("last end{age}: slot {slot} {}{}", last.observed.state, with_cause(last)));
+        let (minutes, state) = (if minutes > 1 { minutes } else { 0 }, last.observed.state);
+        lines.push(message!(LastExit { minutes, slot, state }).because(cause(last)));
     }
     lines
 }
 
 /// The services that one needs and that do not exist, unless replicas that wait say so themselves.
-fn needs_what_is_gone(store: &Store, service: &Service) -> Vec<String> {
+fn needs_what_is_gone(store: &Store, service: &Service) -> Vec<Message> {
     if store.replicas_of_service(service.id).any(|task| task.pending.is_some()) {
         return Vec::new();
     }
     let is_gone = |name: &&String| address_of(name).is_none() && store.service_by_name(name).is_none();
-    let line = |name| format!("it needs service {name}, which does not exist: no new replica can start");
+    let line = |name| message!(DependencyGone { service: name });
     service.spec.needs.iter().filter(is_gone).map(line).collect()
 }
 
 /// The replicas that stay with their volumes on a node that the constraints exclude.
-fn misplaced(store: &Store, service: &Service) -> Vec<String> {
+fn misplaced(store: &Store, service: &Service) -> Vec<Message> {
     let line = |task: &Task| {
         let node = node_of(store, task).filter(|_| task.is_active() && home::keeps(service, task))?;
         let broken = enforce::constraints(store, service, task)?.find(|it| !it.admits(node))?;
-        Some(format!(
-            "slot {} stays with its volume on node {}, which no longer meets {broken}: no successor could start",
-            slot_name(store, task.slot),
-            node.facts.hostname
-        ))
+        Some(message!(ReplicaMisplaced {
+            slot: slot_name(store, task.slot),
+            node: node.facts.hostname,
+            constraint: broken
+        }))
     };
     store.replicas_of_service(service.id).filter_map(line).collect()
 }
 
 /// Data that a lost node took with it.
-fn lost_data(store: &Store, service: &Service) -> Vec<String> {
+fn lost_data(store: &Store, service: &Service) -> Vec<Message> {
     let volumes = store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
     let own =
         |volume: &&Volume| service.spec.template.container.volumes().any(|name| name == volume.spec.name);
     let told =
         |volume| failover::happened(store, volume).into_iter().chain(volume_backup::lost(store, volume));
     let lost = volumes.filter(own).flat_map(told);
-    lost.map(|Waiting { what, why, .. }| format!("{what}: {why}")).collect()
+    lost.map(|Waiting { object, why, .. }| message!(VolumeStatus { volume: object.name }).because(why))
+        .collect()
 }
 
 /// Replicas that run again, or are about to: why their containers ended before.
-fn restarted(store: &Store, service: &Service) -> Vec<String> {
+fn restarted(store: &Store, service: &Service) -> Vec<Message> {
     let line = |task: &Task| {
         let slot = slot_name(store, task.slot);
         match task.observed.state {
-            TaskState::Restarting => {
-                Some(format!("slot {slot}: its container has ended{}", with_cause(task)))
-            }
+            TaskState::Restarting => Some(message!(ContainerEnded { slot }).because(cause(task))),
             TaskState::Preparing | TaskState::Starting | TaskState::Running if task.observed.restarts > 0 => {
                 let times = times(task.observed.restarts);
-                Some(format!(
-                    "slot {slot}: its container was restarted {times}; last end: {}",
-                    last_end(task)?
-                ))
+                Some(message!(ReplicaRestarted { slot, times, cause: last_end(task)? }))
             }
             _ => None,
         }
@@ -542,153 +518,136 @@ fn restarted(store: &Store, service: &Service) -> Vec<String> {
 }
 
 /// What a rollback would find.
-fn standby(store: &Store, service: &Service) -> Option<String> {
+fn standby(store: &Store, service: &Service) -> Option<Message> {
     let tasks = store.replicas_of_service(service.id).filter(|task| task.stands_by()).count();
     let rollout =
         service.rollout.as_ref().filter(|rollout| tasks > 0 && rollout.state != RolloutState::RollingBack)?;
     let left = (rollout.since + service.spec.update.standby_time()).since(store.time()).as_secs();
-    let until = if rollout.state.is_under_way() { String::new() } else { format!(" for {left} s more") };
+    let seconds = optional((!rollout.state.is_under_way()).then_some(left));
     let active = store.replicas_of_service(service.id).filter(|task| task.is_active()).count();
-    let whose = if tasks < active { " for these" } else { "" };
-    Some(format!(
-        "rollback: {tasks} replicas of the release before stand by{until}; `orchctl service rollback` takes no start{whose}"
-    ))
+    Some(match tasks < active {
+        true => message!(StandbyPartial { tasks, seconds }),
+        false => message!(StandbyComplete { tasks, seconds }),
+    })
 }
 
-fn summary(store: &Store, service: &Service) -> String {
+fn summary(store: &Store, service: &Service) -> Message {
     if let Some(job) = job_summary(store, service) {
         return job;
     }
     let tasks = || store.replicas_of_service(service.id).filter(|task| task.is_active());
     let is_known = |task: &&Task| node_of(store, task).is_some_and(Node::has_current_reports);
     let healthy = tasks().filter(is_known).filter(|task| is_healthy(store, task)).count();
-    let wanted = match service.spec.mode {
-        Mode::Replicated(replicas) => format!("{replicas} replicas"),
-        Mode::Global => "one task on every node that its constraints admit".to_owned(),
-    };
-    format!(
-        "service {}: wants {wanted}; {} placed or waiting, {healthy} healthy",
-        service.spec.name,
-        tasks().count()
-    )
+    let (name, placed) = (&service.spec.name, tasks().count());
+    match service.spec.mode {
+        Mode::Replicated(replicas) => message!(ServiceSummary { name, replicas, placed, healthy }),
+        Mode::Global => message!(GlobalServiceSummary { name, placed, healthy }),
+    }
 }
 
-fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
+fn rollout_sentence(store: &Store, service: &Service) -> Option<Message> {
     let rollout = service.rollout.as_ref()?;
     let behind =
         store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
     let behind = behind.count();
     if let Some(needed) = order::awaited(store, service) {
         let name = &needed.spec.name;
-        return Some(format!(
-            "begins when service {name}, which it needs, has its new release: orchctl why {name}"
-        ));
+        return Some(message!(RolloutWaitsForDependency { service: name }));
     }
     match rollout.state {
         RolloutState::Updating if rollout.hook.is_some() => {
             let tasks = store.tasks_of_slot(service.id, Slot::HOOK);
             let task = tasks.filter(|task| task.template == rollout.target).max_by_key(|task| task.created);
-            let state = task.map_or_else(
-                || match frozen_behind(store, service)
-                    .or_else(|| frozen_sentence(store, hook::node(store, service)?))
-                    .or_else(|| upgrade::awaited_by_hook(store, service).map(outdated_node))
-                    .or_else(|| {
-                        Some(format!("the restore of volume {}", loads::replaced_under(store, service)?))
-                    }) {
-                    Some(why) => format!("waits for {why}"),
-                    None if store.tasks_of_slot(service.id, Slot::HOOK).any(Task::is_active) => {
-                        "waits for the migration of an earlier release, which `orchctl deploy abort` stops"
-                            .to_owned()
-                    }
-                    None => "has not begun".to_owned(),
-                },
-                |task| format!("is {}{}", task.observed.state, with_cause(task)),
-            );
-            Some(format!(
-                "its pre-deploy hook {state}; {behind} tasks follow on template {} when it succeeds",
-                rollout.target.0
-            ))
+            let state = match task {
+                Some(task) => message!(HookState { state: task.observed.state }).because(cause(task)),
+                None => hook_waits(store, service),
+            };
+            Some(message!(RolloutAtHook { state, behind, release: rollout.target.0 }))
         }
         RolloutState::Updating => {
-            let now = holds_rollout(store, service);
-            Some(format!("moving to template {}: {behind} tasks to go{now}", rollout.target.0))
+            let moving = message!(RolloutUpdating { release: rollout.target.0, behind });
+            Some(moving.and(holds_rollout(store, service)))
         }
         RolloutState::RollingBack => {
-            let now = holds_rollout(store, service);
-            let why = match message_parts(rollout).0 {
-                "" => String::new(),
-                why => format!(", because {why}"),
-            };
-            Some(format!("returning{why}: {behind} tasks to go{now}"))
+            let returning = message!(RolloutRollingBack { cause: message_parts(rollout).0, behind });
+            Some(returning.and(holds_rollout(store, service)))
         }
-        RolloutState::Paused => Some(format!(
-            "paused: {}; {behind} tasks keep the older template; resume, update or roll back to go on",
-            rollout.message
-        )),
+        RolloutState::Paused => Some(message!(RolloutPaused { cause: rollout.message, behind })),
         RolloutState::AwaitingPromotion => {
             let soak = rollout.holding().filter(|policy| policy.promotion == Promotion::Automatic);
             let has_it = |task: &Task| task.is_active() && store.is_current(task);
             let canaries = match store.replicas_of_service(service.id).any(has_it) {
-                true => "its canaries are good",
-                false => "its canaries were good, and none runs now",
+                true => message!(CanariesGood),
+                false => message!(CanariesGone),
             };
             Some(match soak {
                 Some(policy) => {
                     let left = (rollout.since + policy.soak).since(store.time()).as_secs();
-                    format!("{canaries}: {behind} tasks follow in {left} s if they stay so")
+                    message!(CanariesSoaking { canaries, behind, seconds: left })
                 }
-                None => format!("{canaries}: {behind} tasks wait for `orchctl deploy promote`"),
+                None => message!(AwaitingPromotion { canaries, behind }),
             })
         }
         RolloutState::Done | RolloutState::RolledBack => {
             let fetches = message_parts(rollout).1.filter(|_| behind > 0)?;
-            Some(format!(
-                "{behind} tasks keep the older template until their node has the image: it {fetches}"
-            ))
+            Some(message!(ReplicasAwaitImage { behind, fetches }))
         }
     }
 }
 
+/// Why the pre-deploy hook of a rollout has no task yet.
+fn hook_waits(store: &Store, service: &Service) -> Message {
+    let awaited = frozen_behind(store, service)
+        .or_else(|| frozen_sentence(store, hook::node(store, service)?))
+        .or_else(|| upgrade::awaited_by_hook(store, service).map(outdated_node))
+        .or_else(|| Some(message!(VolumeRestore { volume: loads::replaced_under(store, service)? })));
+    match awaited {
+        Some(awaited) => message!(WaitsFor { awaited }),
+        None if store.tasks_of_slot(service.id, Slot::HOOK).any(Task::is_active) => {
+            message!(WaitsForEarlierMigration)
+        }
+        None => message!(HookNotBegun),
+    }
+}
+
 /// What the next step of a rollout waits for.
-fn holds_rollout(store: &Store, service: &Service) -> String {
+fn holds_rollout(store: &Store, service: &Service) -> Message {
     if let Some(fetches) = service.rollout.as_ref().and_then(|rollout| message_parts(rollout).1) {
-        return format!("; before it stops a replica it {fetches}");
+        return message!(FetchesBeforeStop { fetches });
     }
     if let Some((volume, _)) = loads::awaited(store, service) {
-        return format!("; waits for the restore of volume {volume}");
+        return message!(WaitsFor { awaited: message!(VolumeRestore { volume }) });
     }
     if let Some((other, _)) = hook::migrating(store, service, store.time())
         && store.replicas_of_service(service.id).any(|task| task.is_active() && !store.is_current(task))
     {
-        return format!("; waits for the migration of service {}", other.spec.name);
+        return message!(WaitsForMigration { service: other.spec.name });
     }
     let next = service.rollout.as_ref().map_or(store.time(), |rollout| rollout.next_batch_at);
     if next > store.time() {
         let wait = next.since(store.time()).as_secs();
-        return format!("; pauses {wait} s before the next batch");
+        return message!(BatchDelay { seconds: wait });
     }
-    if let Some(why) = frozen_behind(store, service) {
-        return format!("; waits for {why}");
-    }
-    if let Some(needed) = needs::missing(store, service) {
-        return format!("; waits for {needed}");
+    if let Some(awaited) = frozen_behind(store, service).or_else(|| needs::missing(store, service)) {
+        return message!(WaitsFor { awaited });
     }
     let is_stuck = |task: &&Task| {
-        task.observed.state == TaskState::Stopping && task.observed.message.starts_with(DOES_NOT_END)
+        task.observed.state == TaskState::Stopping
+            && task.observed.message.is(ReasonCode::ContainerDoesNotStop)
     };
     if let Some(task) =
         store.tasks_of_service(service.id).filter(is_stuck).find(|task| !is_on_lost_node(store, task))
     {
-        return format!("; waits for slot {} to stop{}", slot_name(store, task.slot), with_cause(task));
+        return message!(WaitsForStop { slot: slot_name(store, task.slot) }).because(cause(task));
     }
     let mut stopping =
         service.slots().filter_map(|it| SlotTasks::read(store, service.id, Slot::Replica(it)).stopping);
     if let Some(node) = stopping.find_map(|task| node_of(store, task).filter(|node| !node.facts.engine_ok)) {
         let name = &node.facts.hostname;
-        return format!("; waits for a replica to stop on node {name}, whose engine does not answer");
+        return message!(WaitsForStopOnEngine { node: name });
     }
     if let Some(node) = hook::lingering(store, service).and_then(|task| task.node) {
-        return format!("; waits for an earlier pre-deploy hook to stop on node {}", node_name(store, node));
+        return message!(WaitsForEarlierHook { node: node_name(store, node) });
     }
     let is_passed_over = |task: &Task| {
         let node = if let Slot::Node(id) = task.slot { store.node(id) } else { None };
@@ -700,121 +659,109 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
         .find(|task| task.is_active() && !is_healthy(store, task) && !is_passed_over(task));
     unfit.map_or_else(
         || {
-            let upgrade = awaited_upgrade(store, service).map(|what| format!("; waits for {what}"));
+            let upgrade = awaited_upgrade(store, service).map(|awaited| message!(WaitsFor { awaited }));
             upgrade.or_else(|| held_by_pause(store, service)).unwrap_or_default()
         },
         |task| {
             let slot = slot_name(store, task.slot);
-            format!(
-                "; waits for slot {slot} to be healthy: it is {}{}",
-                task.observed.state,
-                with_cause(task)
-            )
+            message!(WaitsForHealthy { slot, state: task.observed.state }).because(cause(task))
         },
     )
 }
 
 /// The upgrade of an agent that a replica of an earlier release waits for.
-fn awaited_upgrade(store: &Store, service: &Service) -> Option<String> {
+fn awaited_upgrade(store: &Store, service: &Service) -> Option<Message> {
     let is_behind = |task: &&Task| task.is_active() && !store.is_current(task);
     let mut behind = store.replicas_of_service(service.id).filter(is_behind).peekable();
     behind.peek().filter(|_| store.nodes().any(|node| store.has_outdated_agent(node)))?;
     behind.find_map(|task| upgrade::awaited_node(store, service, task.slot)).map(outdated_node)
 }
 
-fn outdated_node(node: &Node) -> String {
-    format!("node {}, whose agent is outdated: `orchctl upgrade`", node.facts.hostname)
+fn outdated_node(node: &Node) -> Message {
+    message!(OutdatedNode { node: node.facts.hostname })
 }
 
 /// The paused node that has all replicas which are still to be replaced, or the first of several.
-fn held_by_pause(store: &Store, service: &Service) -> Option<String> {
+fn held_by_pause(store: &Store, service: &Service) -> Option<Message> {
     let behind =
         store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
     let paused = |task| node_of(store, task).filter(|node| node.spec.availability == Availability::Pause);
     let host = &behind.map(paused).collect::<Option<Vec<_>>>()?.first()?.facts.hostname;
-    Some(format!("; node {host} is paused and takes no successor: `orchctl node activate {host}`"))
+    Some(message!(NodePausedNoSuccessor { node: host }))
 }
 
 /// The freeze that keeps a replica from the newest release.
-pub fn frozen_behind(store: &Store, service: &Service) -> Option<String> {
+pub fn frozen_behind(store: &Store, service: &Service) -> Option<Message> {
     frozen_sentence(store, order::frozen_node(store, service)?)
 }
 
 /// Whose freeze a node is in, and for how long; `None` when it is in none.
-pub fn frozen_sentence(store: &Store, node: NodeId) -> Option<String> {
-    Some(format!("node {}, which is {}", node_name(store, node), frozen(store, node)?))
+pub fn frozen_sentence(store: &Store, node: NodeId) -> Option<Message> {
+    Some(message!(FrozenNode { node: node_name(store, node), cause: frozen(store, node)? }))
 }
 
-fn frozen(store: &Store, node: NodeId) -> Option<String> {
+fn frozen(store: &Store, node: NodeId) -> Option<Message> {
     let (freeze, until) = store.freeze_of(node, store.time())?;
     let minutes = until.since(store.time()).as_secs().div_ceil(60);
     let span = match (minutes / 60, minutes % 60) {
         (0, minutes) => format!("{minutes} min"),
         (hours, minutes) => format!("{hours} h {minutes} min"),
     };
-    let reason = &freeze.spec.reason;
-    let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    Some(format!("frozen for {span} by \"{}\"{why}", freeze.spec.name))
+    Some(message!(Frozen { span, freeze: freeze.spec.name, comment: freeze.spec.reason }))
 }
 
-fn explain_task(store: &Store, task: &Task) -> Vec<String> {
-    let name = store.service(task.service).map_or_else(|| task.service.to_string(), |s| s.spec.name.clone());
-    let place = task.node.map_or_else(|| "no node".into(), |node| node_name(store, node));
-    let age = store.time().since(task.since).as_secs();
-    let mut lines = vec![format!(
-        "task {} is slot {} of {name} on {place}: {} for {age} s{}",
-        task.id,
-        slot_name(store, task.slot),
-        task.observed.state,
-        with_cause(task)
-    )];
+fn explain_task(store: &Store, task: &Task) -> Vec<Message> {
+    let service =
+        store.service(task.service).map_or_else(|| task.service.to_string(), |s| s.spec.name.clone());
+    let node = task.node.map_or_else(|| "no node".into(), |node| node_name(store, node));
+    let (slot, seconds) = (slot_name(store, task.slot), store.time().since(task.since).as_secs());
+    let summary =
+        message!(TaskSummary { task: task.id, slot, service, node, state: task.observed.state, seconds });
+    let mut lines = vec![summary.because(cause(task))];
     if let Some(service) = store.service(task.service) {
         lines.extend(task_waits(store, service, task));
     }
     if let Some(pending) = &task.pending {
-        lines.extend(
-            pending
-                .filters
-                .iter()
-                .map(|count| format!("{} of {} nodes {}", count.nodes, pending.nodes, count.filter)),
-        );
+        lines.extend(pending.filters.iter().map(|count| {
+            message!(NodesFilteredOfAll { nodes: count.nodes, all: pending.nodes, filter: count.filter })
+        }));
     }
     if task.stands_by() {
-        lines.push("it stands by for a rollback, and no client reaches it".into());
+        lines.push(message!(StandingBy));
     }
     if task.desired == DesiredState::Stopped && !task.observed.state.is_terminal() {
-        lines.push("it is to stop; its node has not confirmed that yet".into());
+        lines.push(message!(StopUnconfirmed));
     }
     if task.observed.restarts > 0 {
-        let last = last_end(task).map(|end| format!("; last end: {end}")).unwrap_or_default();
-        lines.push(format!("its container was restarted {}{last}", times(task.observed.restarts)));
+        lines.push(message!(TaskRestarted { times: times(task.observed.restarts), cause: last_end(task) }));
     }
     lines
 }
 
-fn explain_node(store: &Store, node: &Node) -> Vec<String> {
+fn explain_node(store: &Store, node: &Node) -> Vec<Message> {
     let age = store.time().since(node.since).as_secs();
     let (cpu, memory) = store.reserved_on(node.id);
     let availability = match node.spec.availability {
-        Availability::Active if store.has_outdated_agent(node) => {
-            "is outdated: keeps its tasks, takes no new one until its agent is upgraded (orchctl upgrade)"
-        }
-        Availability::Active if node.state == NodeState::Down => "takes tasks when it is back",
-        Availability::Active => "takes tasks",
-        Availability::Pause => "is paused: keeps its tasks, takes no new one",
-        Availability::Drain => "is drained: takes no task",
+        Availability::Active if store.has_outdated_agent(node) => message!(NodeIsOutdated),
+        Availability::Active if node.state == NodeState::Down => message!(NodeActiveWhenBack),
+        Availability::Active => message!(NodeIsActive),
+        Availability::Pause => message!(NodeIsPaused),
+        Availability::Drain => message!(NodeIsDrained),
     };
     let state = match node.state {
-        NodeState::Joining => "has joined but never connected",
-        NodeState::Ready => "is ready",
-        NodeState::Down => "is down",
+        NodeState::Joining => message!(NodeIsJoining),
+        NodeState::Ready => message!(NodeIsReady),
+        NodeState::Down => message!(NodeIsDown),
     };
-    let mut lines = vec![format!("node {} {state} for {age} s and {availability}", node.facts.hostname)];
+    let mut lines =
+        vec![message!(NodeSummary { node: node.facts.hostname, state, seconds: age, availability })];
     lines.extend(waiting_node(store, node, &OnceCell::new()).map(|waiting| waiting.why));
-    lines.extend(frozen(store, node.id).map(|words| format!("it is {words}")));
-    lines.push(format!(
-        "reserved: {cpu} of {} thousandths of a core, {memory} of {} bytes",
-        node.facts.cpu_millis, node.facts.memory
-    ));
+    lines.extend(frozen(store, node.id).map(|cause| message!(NodeIsFrozen { cause })));
+    lines.push(message!(NodeReservations {
+        cpu,
+        cpu_millis: node.facts.cpu_millis,
+        memory,
+        memory_bytes: node.facts.memory
+    }));
     lines
 }

@@ -3,47 +3,39 @@
 use jiff::{Timestamp, tz::TimeZoneDatabase};
 use model::{
     cron::{Cron, CronRun, Missed, Overlap, RunState},
-    job::{JobPolicy, JobState, JobStatus},
+    job::{JobState, JobStatus},
+    message,
     request::Waiting,
     service::{Mode, Service},
+    status::{Message, ReasonCode, SubjectKind, optional},
     task::TaskState,
     time::ClusterTime,
 };
 use store::Store;
 
-use crate::cron::OF_FORMER;
-
 /// How a job stands; `None` when the service is none.
-pub(crate) fn job_summary(store: &Store, service: &Service) -> Option<String> {
+pub(crate) fn job_summary(store: &Store, service: &Service) -> Option<Message> {
     let (policy, status) = (service.spec.job.as_ref()?, service.job.as_ref()?);
     let name = &service.spec.name;
     let done = completed(store, service);
     let of = match service.spec.mode {
-        Mode::Replicated(completions) => format!("{done} of {completions} slots have completed"),
-        Mode::Global => format!("{done} nodes have completed"),
+        Mode::Replicated(completions) => message!(SlotsCompleted { done, completions }),
+        Mode::Global => message!(NodesCompleted { done }),
     };
     Some(match (status.state, status.ended) {
         (JobState::Running, _) | (_, None) => {
             let left = status.deadline.since(store.time()).as_secs();
-            format!("job {name}: {of}{}; it fails in {left} s if it is not complete by then", limit(policy))
+            message!(JobRunning { name, progress: of, concurrency: policy.concurrency, seconds: left })
         }
         (JobState::Complete, Some(ended)) => {
-            let note =
-                if status.message.is_empty() { String::new() } else { format!("; {}", status.message) };
-            format!("job {name}: complete for {} s, after {}{note}", ago(store, ended), took(status, ended))
+            message!(JobComplete { name, seconds: ago(store, ended), duration: took(status, ended) })
+                .and(&status.message)
         }
         (JobState::Failed, Some(ended)) => {
             let why = &status.message;
-            format!("job {name}: failed {} s ago, because {why}; {of}", ago(store, ended))
+            message!(JobFailed { name, seconds: ago(store, ended), why, progress: of })
         }
     })
-}
-
-fn limit(policy: &JobPolicy) -> String {
-    match policy.concurrency {
-        0 => String::new(),
-        most => format!(", at most {most} at a time"),
-    }
 }
 
 fn completed(store: &Store, service: &Service) -> usize {
@@ -65,42 +57,41 @@ fn ago(store: &Store, at: ClusterTime) -> u64 {
 }
 
 /// A cron: when it is due, what became of its last runs.
-pub(crate) fn cron(store: &Store, cron: &Cron) -> Vec<String> {
+pub(crate) fn cron(store: &Store, cron: &Cron) -> Vec<Message> {
     let spec = &cron.spec;
     let when = match cron.next {
         Some(next) => {
             let wait = next.since(store.time()).as_secs();
-            format!("next at {}, in {wait} s", local(next, &spec.zone))
+            message!(CronNextRun { time: local(next, &spec.zone), seconds: wait })
         }
-        None if spec.suspended => "suspended, so that nothing is due".to_owned(),
-        None => "due no more".to_owned(),
+        None if spec.suspended => message!(CronSuspended),
+        None => message!(CronFinished),
     };
-    let mut lines = vec![format!("cron {}: \"{}\" in {}, {when}", spec.name, spec.schedule, spec.zone)];
+    let mut lines =
+        vec![message!(CronSummary { name: spec.name, schedule: spec.schedule, zone: spec.zone, next: when })];
     let running: Vec<&str> = store.running_jobs(cron).map(|service| service.spec.name.as_str()).collect();
     if !running.is_empty() {
         let meanwhile = match spec.overlap {
-            Overlap::Forbid => "while it does, what is due is left out",
-            Overlap::Allow => "what is due runs beside it",
-            Overlap::Replace => "what is due replaces it",
+            Overlap::Forbid => message!(OverlapForbidden),
+            Overlap::Allow => message!(OverlapAllowed),
+            Overlap::Replace => message!(OverlapReplaces),
         };
-        lines.push(format!("job {} goes on; {meanwhile}", running.join(", ")));
+        lines.push(message!(CronJobRunning { jobs: running.join(", "), overlap: meanwhile }));
         let mut tasks = store.running_jobs(cron).flat_map(|job| store.tasks_of_service(job.id));
         let pending = tasks.find_map(|task| task.pending.as_ref().filter(|_| task.is_active()));
-        lines.extend(pending.map(|pending| format!("it has no node yet: {}", pending.message)));
+        lines.extend(pending.map(|pending| message!(CronJobPending { cause: pending.message })));
     }
-    let missed = match spec.missed {
-        Missed::Skip => "left out".to_owned(),
-        Missed::RunOnce(late) => format!("made up for once, if at most {} s late", late.as_secs()),
-    };
-    lines.push(format!("what comes while no manager can decide is {missed}"));
+    lines.push(match spec.missed {
+        Missed::Skip => message!(CronSkipsMissed),
+        Missed::RunOnce(late) => message!(CronRunsMissedOnce { seconds: late.as_secs() }),
+    });
     lines.extend(cron.runs.iter().rev().take(3).map(|run| run_sentence(cron, run)));
     lines
 }
 
-fn run_sentence(cron: &Cron, run: &CronRun) -> String {
-    let job = run.job.as_ref().map_or(String::new(), |(_, name)| format!(" as job {name}"));
-    let why = if run.message.is_empty() { String::new() } else { format!(": {}", run.message) };
-    format!("the run of {}{job}: {}{why}", local(run.due, &cron.spec.zone), run.state)
+fn run_sentence(cron: &Cron, run: &CronRun) -> Message {
+    let (due, job) = (local(run.due, &cron.spec.zone), optional(run.job.as_ref().map(|(_, name)| name)));
+    message!(CronRunResult { due, job, state: run.state }).because(&run.message)
 }
 
 /// A cron with a run that has failed, or whose time passed without one, until a later one
@@ -123,15 +114,19 @@ pub fn waiting_cron(cron: &Cron) -> Option<Waiting> {
     let bad = cron.runs.iter().filter(is_bad).filter(|run| !is_mended(run) && !is_known(run));
     let last = bad.max_by_key(|run| end(run));
     // As with a run of its own that hangs, from the second time on.
-    let held = cron.runs.iter().rev().take_while(|run| run.message.contains(OF_FORMER) && !is_known(run));
+    let held = cron
+        .runs
+        .iter()
+        .rev()
+        .take_while(|run| run.message.is(ReasonCode::JobOfRemovedCron) && !is_known(run));
     let last = last.or_else(|| Vec::from_iter(held).into_iter().nth_back(1));
     let (why, since) = last.map(|run| (run_sentence(cron, run), end(run))).or_else(|| hangs(cron))?;
-    Some(Waiting::new(format!("cron {}", cron.spec.name), why, since))
+    Some(Waiting::new(SubjectKind::Cron.named(&cron.spec.name), why, since))
 }
 
 /// That a run has cost two times and more, and takes twice as long as any complete one on record;
 /// and since when. Its deadline may be a day away.
-fn hangs(cron: &Cron) -> Option<(String, ClusterTime)> {
+fn hangs(cron: &Cron) -> Option<(Message, ClusterTime)> {
     let running = cron.runs.iter().rposition(|run| run.state == RunState::Running)?;
     let (run, later) = (&cron.runs[running], &cron.runs[running + 1..]);
     let complete = cron.runs.iter().filter(|run| run.state == RunState::Complete);
@@ -139,7 +134,7 @@ fn hangs(cron: &Cron) -> Option<(String, ClusterTime)> {
     let skipped = later.iter().filter(|later| later.state == RunState::Skipped);
     let since = skipped.skip(1).map(|later| later.decided).find(|at| at.since(run.decided) > 2 * usual)?;
     let job = &run.job.as_ref()?.1;
-    Some((format!("job {job} does not end, and the times after it are left out: orchctl why {job}"), since))
+    Some((message!(CronJobHangs { job }), since))
 }
 
 /// A time as the clocks of a place show it.

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use model::{
+    message,
     node::Node,
+    status::Message,
     task::{Attempt, STEADY_RUN, Task, TaskState},
     time::ClusterTime,
 };
 use store::Store;
 
-use crate::words::{node_name, slot_name, with_cause};
+use crate::words::{cause, node_name, slot_name};
 
 /// Shorter runs are a crash loop to their agent: a run of this length is the end of one.
 const CRASH_LOOP_RUN: Duration = Duration::from_secs(10);
@@ -24,7 +26,7 @@ pub(crate) fn failing_since(task: &Task, now: ClusterTime) -> Option<ClusterTime
 
 /// That a replica runs now, but its last containers did not run for long; and since about when.
 /// It is over when the present one has run for longer.
-pub(crate) fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterTime)> {
+pub(crate) fn ends_often(store: &Store, task: &Task) -> Option<(Message, ClusterTime)> {
     let last = task.observed.attempts.last_chunk::<SHORT_RUNS>().filter(|_| task.is_active())?;
     let is_loop = last.iter().any(|attempt| attempt.ran < CRASH_LOOP_RUN);
     let is_young = store.time().since(task.since) < if is_loop { CRASH_LOOP_RUN } else { STEADY_RUN };
@@ -34,22 +36,24 @@ pub(crate) fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterT
         return None;
     }
     let ran: Duration = last.iter().map(|attempt| attempt.ran).sum();
-    let cause = last_end(task).map(|end| format!(": {end}")).unwrap_or_default();
+
     let began = ClusterTime(task.since.0.saturating_sub(ran.as_secs() * 1_000_000));
     let restarts = task.observed.restarts;
-    let all = if restarts as usize > SHORT_RUNS { format!(" ({restarts} in all)") } else { String::new() };
+    let restarts = if restarts as usize > SHORT_RUNS { restarts } else { 0 };
     let since = task.failing_since.map_or(began, |first| first.min(began));
-    Some((format!("has ended {SHORT_RUNS} times within {} s{all}{cause}", ran.as_secs()), since))
+    Some((
+        message!(EndsOften { count: SHORT_RUNS, seconds: ran.as_secs(), restarts }).because(last_end(task)),
+        since,
+    ))
 }
 
 /// How the newest container that ended did so, where its agent said it.
-pub(crate) fn last_end(task: &Task) -> Option<&str> {
-    let exit = task.observed.exit.as_ref()?;
-    Some(exit.message.as_str()).filter(|message| !message.is_empty())
+pub(crate) fn last_end(task: &Task) -> Option<&Message> {
+    task.observed.exit.as_ref()?.message.some()
 }
 
 /// For a node that is being drained: how the last try to replace one of its tasks has failed.
-pub(crate) fn failed_successor(store: &Store, node: &Node) -> Option<String> {
+pub(crate) fn failed_successor(store: &Store, node: &Node) -> Option<Message> {
     store.tasks_on_node(node.id).filter(|task| task.is_active()).find_map(|task| {
         let has_failed = |it: &&Task| {
             it.created > task.created && matches!(it.observed.state, TaskState::Rejected | TaskState::Failed)
@@ -58,6 +62,6 @@ pub(crate) fn failed_successor(store: &Store, node: &Node) -> Option<String> {
             store.tasks_of_slot(task.service, task.slot).filter(has_failed).max_by_key(|it| it.created)?;
         let (name, slot) = (&store.service(task.service)?.spec.name, slot_name(store, task.slot));
         let there = node_name(store, last.node?);
-        Some(format!("; the successor of {name}.{slot} has failed on node {there}{}", with_cause(last)))
+        Some(message!(SuccessorFailed { service: name, slot, node: there }).because(cause(last)))
     })
 }

@@ -1,20 +1,25 @@
 //! How a service is reached, and what stands in the way, in sentences.
 
-use std::{cmp::min_by_key, collections::BTreeMap};
+use std::{cell::OnceCell, cmp::min_by_key, collections::BTreeMap};
 
 use model::{
-    node::{FULL_DISK, Node, NodeState, unfit_certificate},
+    message,
+    node::{Node, NodeState, problem_certificate, unfit_certificate},
     request::Waiting,
     route::{IngressPort, PortTls},
     service::{Service, ServiceSpec},
     stack::NAMESPACE,
+    status::{Message, Reason, ReasonCode},
 };
 use store::Store;
 
-use crate::{routes, words::slot_name};
+use crate::{
+    routes,
+    words::{slot_name, subject},
+};
 
 /// How a service is reached, and what stands in the way.
-pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
+pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<Message> {
     let Some(route) = routes::service_route(store, service) else { return Vec::new() };
     let mut lines = Vec::new();
     let tasks = || store.replicas_of_service(service.id).filter(|task| task.is_active());
@@ -22,31 +27,25 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
     let names: Vec<&str> =
         routes::networks_of(store, service).map(|network| network.spec.name.as_str()).collect();
     let places = match (ports.is_empty(), names.is_empty()) {
-        (false, true) => format!("port {}", ports.join(", ")),
-        (true, true) => "its name in a network that it is leaving".to_owned(),
-        (true, false) => format!("its name in network {}", names.join(", ")),
-        (false, false) => format!("port {} and its name in network {}", ports.join(", "), names.join(", ")),
+        (false, true) => message!(ReachedByPort { ports: ports.join(", ") }),
+        (true, true) => message!(ReachedInFormerNetwork),
+        (true, false) => message!(ReachedByName { networks: names.join(", ") }),
+        (false, false) => {
+            message!(ReachedByPortAndName { ports: ports.join(", "), networks: names.join(", ") })
+        }
     };
-    lines.push(format!(
-        "traffic: {} of {} tasks take it, by {places}",
-        route.endpoints.len(),
-        tasks().count()
-    ));
+    lines.push(message!(TrafficSummary { ready: route.endpoints.len(), tasks: tasks().count(), places }));
     let nodes = tasks().filter_map(|task| store.node(task.node?));
     let mut workstations = nodes.filter(|node| node.spec.class == model::node::NodeClass::Workstation);
     if let Some(node) = workstations.next().filter(|_| !ports.is_empty()) {
-        lines.push(format!(
-            "traffic: ports are open on server nodes, not on workstation {}; one with mode=host is open where its \
-             replica runs",
-            node.facts.hostname
-        ));
+        lines.push(message!(PortsNotOnWorkstation { node: node.facts.hostname }));
     }
     if route.endpoints.is_empty() {
-        lines.push("traffic: nobody takes it, so that HTTP ports answer 503 and others close at once".into());
+        lines.push(message!(NoEndpoints));
     }
     for task in tasks() {
         if let Some(why) = routes::out_of_rotation(store, task) {
-            lines.push(format!("traffic: slot {} takes none: {why}", slot_name(store, task.slot)));
+            lines.push(message!(OutOfRotation { slot: slot_name(store, task.slot), why }));
         }
     }
     for &network in &names {
@@ -63,40 +62,47 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
                     (!spec.name.eq_ignore_ascii_case(name), known)
                 };
                 let found = &min_by_key(&*service.spec, other, |spec| rank(spec)).name;
-                let who = match other.labels.get(NAMESPACE) == stack {
-                    true => "it means",
-                    false => "a stack finds its own by it, and all others",
-                };
+                let is_of_stack = other.labels.get(NAMESPACE) == stack;
                 let other = &other.name;
-                format!(
-                    "traffic: service {other} is called \"{name}\" in network {network} too; {who} {found}"
-                )
+                match is_of_stack {
+                    true => message!(NameShared { other, name, network, found }),
+                    false => message!(NameSharedAcrossStacks { other, name, network, found }),
+                }
             }));
         }
     }
     let is_inside = !names.is_empty() && routes::networks_of(store, service).all(|it| it.spec.internal);
     if is_inside && !service.spec.template.container.ports.is_empty() {
-        lines.push("traffic: its networks are internal, so that its own node opens no port for it".into());
+        lines.push(message!(NetworksInternal));
     }
-    let ready = |node: &&Node| node.state == NodeState::Ready;
-    for node in store.nodes().filter(ready) {
-        let problems = node.facts.problems.iter().map(String::as_str);
-        let problems = problems.filter(|problem| !problem.starts_with(FULL_DISK));
-        let own: Vec<&str> = problems.filter(|problem| !is_of_others(problem, &route.ports)).collect();
-        if !own.is_empty() {
-            lines.push(format!("traffic: on node {}: {}", node.facts.hostname, own.join("; ")));
-        }
-    }
+    lines.extend(
+        problems_on_nodes(store, service).into_iter().map(|problem| message!(Traffic).because(problem)),
+    );
     lines
 }
 
+/// The problems of nodes that concern a service's traffic, one message for each node.
+pub fn problems_on_nodes(store: &Store, service: &Service) -> Vec<Message> {
+    let ports = OnceCell::new();
+    let ports = || {
+        ports.get_or_init(|| {
+            routes::service_route(store, service).map(|route| route.ports).unwrap_or_default()
+        })
+    };
+    let of_node = |node: &Node| {
+        let problems = node.facts.problems.iter().filter(|problem| !problem.is(ReasonCode::DiskFull));
+        let own = Message::join(problems.filter(|problem| !is_of_others(problem, ports())));
+        own.some().map(|own| message!(ProblemOnNode { node: node.facts.hostname }).because(own))
+    };
+    store.nodes().filter(|node| node.state == NodeState::Ready).filter_map(of_node).collect()
+}
+
 /// Whether a node's problem is that of another port, or of a certificate that none presents.
-fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
-    let closed = problem.strip_prefix("port ").and_then(|rest| rest.split_once(Waiting::IS_CLOSED));
-    if let Some((number, _)) = closed {
-        return ports.iter().all(|port| port.published.to_string() != number);
+fn is_of_others(problem: &Message, ports: &[IngressPort]) -> bool {
+    if let Some(Reason::PortNotOpened { port: closed, .. }) = problem.reason() {
+        return ports.iter().all(|port| u64::from(port.published) != *closed);
     }
-    let named = problem.strip_prefix("the certificate ").and_then(|rest| rest.split(' ').next());
+    let named = problem_certificate(problem);
     // Certificates that are files of the nodes are not always named.
     let may_be = |tls: &PortTls| tls.secret().is_none_or(|secret| Some(secret) == named);
     named.is_some() && !ports.iter().filter_map(IngressPort::tls).any(may_be)
@@ -105,8 +111,11 @@ fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
 /// What nodes say of the certificates that a service presents, each thing once.
 pub(crate) fn unfit_certificates(store: &Store, service: &Service) -> Vec<Waiting> {
     let ports = || service.spec.ports.iter().filter_map(|port| port.tls().zip(port.http.as_ref()));
-    let is_its = |problem: &&String| {
-        let host = problem.split_once(" is not for ").and_then(|(_, rest)| Some(rest.split_once(';')?.0));
+    let is_its = |problem: &&Message| {
+        let host = match problem.reason() {
+            Some(Reason::CertificateWrongHost { host, .. }) => Some(host),
+            _ => None,
+        };
         ports().any(|(tls, http)| {
             unfit_certificate(problem) == Some(tls.secret().unwrap_or(&tls.certificate))
                 && host.is_none_or(|host| http.hosts.iter().any(|own| own == host))
@@ -120,12 +129,15 @@ pub(crate) fn unfit_certificates(store: &Store, service: &Service) -> Vec<Waitin
             all.entry(problem).or_insert(node);
         }
     }
-    let waiting = |(problem, node): (&String, &Node)| {
+    let waiting = |(problem, node): (&Message, &Node)| {
         // A file may be another one on each node.
         let is_file = unfit_certificate(problem).is_some_and(|name| name.starts_with('/'));
-        let place = if is_file { format!(" (on node {})", node.facts.hostname) } else { String::new() };
+        let why = match is_file {
+            true => message!(OnNode { cause: problem, node: node.facts.hostname }),
+            false => problem.clone(),
+        };
         let since = node.unfit_since.unwrap_or(node.since);
-        Waiting::new(format!("service {}", service.spec.name), format!("{problem}{place}"), since)
+        Waiting::new(subject(service), why, since)
     };
     all.into_iter().map(waiting).collect()
 }
@@ -136,7 +148,7 @@ pub(crate) fn without_ingress(store: &Store, service: &Service) -> Option<Waitin
     if service.spec.ports.is_empty() || servers().any(|node| node.state == NodeState::Ready) {
         return None;
     }
-    let why = "no node of class server is up, so that nobody answers on its published ports".to_owned();
+    let why = message!(NoIngressNode);
     let since = servers().map(|node| node.since).max().unwrap_or(service.updated);
-    Some(Waiting::new(format!("service {}", service.spec.name), why, since))
+    Some(Waiting::new(subject(service), why, since))
 }

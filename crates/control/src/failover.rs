@@ -8,9 +8,11 @@ use model::{
     cluster::UNKNOWN_HOME,
     id::{NodeId, ServiceId},
     job::JobStatus,
+    message,
     node::{NodeClass, NodeState},
     request::Waiting,
     service::{Failover, FailoverTo, Mode, Service, ServiceSpec, Slot},
+    status::{Message, SubjectKind},
     task::Task,
     time::ClusterTime,
     volume::{MoveStep, Snapshot, UsedBackup, Volume, VolumeMove, set_aside_of},
@@ -27,7 +29,7 @@ use crate::{
         view::{follow, without_standby},
     },
     slots,
-    words::node_name,
+    words::{node_name, subject},
 };
 
 /// How long after its loss the failover from a removed node is told of.
@@ -86,12 +88,12 @@ fn of(store: &Store, service: &Service) -> Option<Lost> {
 ///
 /// # Errors
 /// There is none; in words.
-pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId, String> {
-    let service = store.service(lost.service).ok_or("its service is gone")?;
+pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId, Message> {
+    let service = store.service(lost.service).ok_or_else(|| message!(FailoverServiceGone))?;
     let tried: Vec<NodeId> = match target(store, service, lost)? {
         Target::Only(node) if !tried.contains(&node) => return Ok(node),
-        Target::Only(node) if node == lost.node => return Err("its node was tried".into()),
-        Target::Only(_) => return Err("its secondary was tried".into()),
+        Target::Only(node) if node == lost.node => return Err(message!(OwnNodeTried)),
+        Target::Only(_) => return Err(message!(SecondaryTried)),
         Target::AnyBut(peer) => tried.iter().copied().chain(peer).collect(),
     };
     let mut nodes = without_standby(store);
@@ -109,7 +111,7 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
         }
         nodes.release(task);
     }
-    Err("no node is left to try".into())
+    Err(message!(AllNodesTried))
 }
 
 /// People switch them off: as for a first start, they come last.
@@ -125,7 +127,7 @@ pub(crate) enum Target {
     AnyBut(Option<NodeId>),
 }
 
-fn target(store: &Store, service: &Service, lost: &Lost) -> Result<Target, String> {
+fn target(store: &Store, service: &Service, lost: &Lost) -> Result<Target, Message> {
     if let Some(why) = obstacle(store, service, &lost.volume).or_else(|| newer_data(store, service, lost)) {
         return Err(why);
     }
@@ -172,14 +174,14 @@ pub struct Peer<'s> {
 ///
 /// # Errors
 /// It has none that runs; in words.
-pub fn peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> {
-    let declared = of.spec.failover.as_ref().ok_or("it declares no failover")?;
+pub fn peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, Message> {
+    let declared = of.spec.failover.as_ref().ok_or_else(|| message!(NoFailoverDeclared))?;
     let (own, name) = (&of.spec.name, &declared.peer);
-    let service = store.service_by_name(name).ok_or_else(|| format!("there is no service {name}"))?;
+    let service = store.service_by_name(name).ok_or_else(|| message!(NoSuchService { name }))?;
     let answers = |other: &Failover| other.peer == *own && Some(other.to) == declared.to.of_peer();
     if !service.spec.failover.as_ref().is_some_and(answers) {
         let to = if declared.to == FailoverTo::Secondary { "primary" } else { "secondary" };
-        return Err(format!("service {name} does not declare --failover {to} --failover-peer {own}"));
+        return Err(message!(PeerNotMutual { peer: name, to, service: own }));
     }
     let volume = service.spec.template.container.volumes().next().unwrap_or_default();
     // Its files are taken away, which reading them gives no right to.
@@ -189,24 +191,25 @@ pub fn peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> {
         owner == name || (is_gone && service.spec.template.container.writes_volume(volume))
     };
     if !self::volume(store, volume).is_some_and(|volume| is_its(&volume.spec.service)) {
-        return Err(format!("volume {volume} does not belong to service {name}"));
+        return Err(message!(VolumeOfOtherService { volume, service: name }));
     }
-    obstacle(store, service, volume).map_or(Ok(()), |why| Err(format!("service {name}: {why}")))?;
+    obstacle(store, service, volume)
+        .map_or(Ok(()), |why| Err(message!(AboutService { name }).because(why)))?;
     let mut active = store.replicas_of_service(service.id).filter(|task| task.is_active());
     let found = active.find_map(|task| Some(Peer { service, task, node: task.node?, volume }));
-    found.ok_or_else(|| format!("service {name} does not run"))
+    found.ok_or_else(|| message!(PeerNotRunning { peer: name }))
 }
 
-fn healthy_peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> {
+fn healthy_peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, Message> {
     let peer = peer(store, of)?;
     let moves = moving(store, peer.volume).is_some_and(VolumeMove::is_under_way);
-    let why = out_of_rotation(store, peer.task).or_else(|| moves.then(|| "its volume is being moved".into()));
-    let why = why.map(|why| format!("service {}: {why}", peer.service.spec.name));
+    let why = out_of_rotation(store, peer.task).or_else(|| moves.then(|| message!(VolumeMoving)));
+    let why = why.map(|why| message!(AboutService { name: peer.service.spec.name }).because(why));
     why.or_else(|| cannot_replace(store, of)).map_or(Ok(peer), Err)
 }
 
 /// Why a primary could not start in the place of its secondary: both would be down then.
-pub fn cannot_replace(store: &Store, service: &Service) -> Option<String> {
+pub fn cannot_replace(store: &Store, service: &Service) -> Option<Message> {
     service.spec.failover.as_ref().filter(|failover| failover.to == FailoverTo::Secondary)?;
     let peer = peer(store, service).ok()?;
     // That node alone, since each status asks; and without the two, which stop first, and what
@@ -220,7 +223,7 @@ pub fn cannot_replace(store: &Store, service: &Service) -> Option<String> {
     let version = slots::next_version(store, service);
     let want = Want { service, version, only: Some(peer.node), avoid: &[], hook: false };
     let (why, node) = (lack(&mut nodes, want, peer.node)?, node_name(store, peer.node));
-    Some(format!("service {} could not start on node {node}: {why}", service.spec.name))
+    Some(message!(PrimaryCannotStart { service: service.spec.name, node, why }))
 }
 
 /// The primaries that have yet to start where their secondary was stopped for them, and may.
@@ -247,14 +250,14 @@ pub(crate) fn arriving(store: &Store) -> impl Iterator<Item = (&Service, NodeId)
 pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     let to = service.spec.failover.as_ref().map(|it| it.to).filter(|to| *to != FailoverTo::Primary)?;
     let own = store.replicas_of_service(service.id).find(|task| out_of_rotation(store, task).is_none())?;
-    let what = format!("service {}", service.spec.name);
+    let what = subject(service);
     let data = service.spec.template.container.volumes().next()?;
     if let Some(why) = unsupported_volume(store, &service.spec) {
         return Some(Waiting::new(what, why, service.updated));
     }
     // Jobs pass.
     if let Some(other) = other_writers(store, service, data).find(|other| other.job.is_none()) {
-        let why = format!("it could not fail over: service {} writes to volume {data} too", other.spec.name);
+        let why = message!(FailoverOtherWriter { service: other.spec.name, volume: data });
         return Some(Waiting::new(what, why, other.updated));
     }
     if to != FailoverTo::Secondary {
@@ -262,27 +265,24 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     }
     let why = match healthy_peer(store, service) {
         Ok(Peer { node, volume, .. }) if own.node == Some(node) => {
-            format!("{}: orchctl volume move {volume} --to NODE", Waiting::SAME_NODE)
+            message!(SecondaryOnSameNode { volume })
         }
         found => found.err()?,
     };
     let since = peer(store, service).map_or(service.updated, |peer| peer.task.since);
-    let why = format!("its secondary could not take over now: {why}");
+    let why = message!(SecondaryUnavailable { why });
     Some(Waiting::new(what, why, since))
 }
 
 /// Why a declaration's failover cannot work: a node has its volume with a directory, options or a
 /// driver, and Orch does not replace the files of such a volume.
-pub fn unsupported_volume(store: &Store, spec: &ServiceSpec) -> Option<String> {
+pub fn unsupported_volume(store: &Store, spec: &ServiceSpec) -> Option<Message> {
     spec.failover.as_ref()?;
     let volume = spec.template.container.volumes().next()?;
     let home = store.cluster()?.settings.volume_homes.get(volume);
     let mut nodes = store.nodes().filter(|node| home.is_none_or(|home| *home == node.id));
     let node = &nodes.find(|node| node.facts.volumes_with_options.contains(volume))?.facts.hostname;
-    Some(format!(
-        "volume {volume} has a directory, options or a driver on node {node}, and cannot fail over; use a \
-         plain volume, or --failover wait"
-    ))
+    Some(message!(FailoverVolumeUnsupported { volume, node }))
 }
 
 fn other_writers<'s>(
@@ -296,9 +296,9 @@ fn other_writers<'s>(
 }
 
 /// What other data cannot make up for.
-fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
+fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<Message> {
     if service.spec.mode != Mode::Replicated(1) {
-        return Some(Failover::NEEDS_ONE_REPLICA.into());
+        return Some(message!(FailoverNeedsOneReplica));
     }
     // A job that has ended, or waits for the lost node, writes nothing; but one that the service
     // needs would have to, before the data is there.
@@ -311,31 +311,29 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     let name = &other.spec.name;
     Some(match other.job {
         Some(_) => {
-            format!("job {name} writes to volume {volume} there, and has not ended: orchctl job rm {name}")
+            message!(JobStillWrites { job: name, volume })
         }
-        None => format!("service {name} may still write to volume {volume} there"),
+        None => message!(ServiceMayStillWrite { service: name, volume }),
     })
 }
 
 /// That the lost node's data seems to be back, which is newer than any backup.
-fn newer_data(store: &Store, service: &Service, lost: &Lost) -> Option<String> {
+fn newer_data(store: &Store, service: &Service, lost: &Lost) -> Option<Message> {
     let volume = lost.to.of_peer().is_none().then_some(&lost.volume)?;
     let found = home::joined_again(store, service, lost.node, volume)?;
-    Some(format!("{found}; a backup takes over once that volume is removed"))
+    Some(found.and(message!(BackupAfterRemoval)))
 }
 
 /// The newest backup that a declaration calls good enough, of those that a node sees, oldest first.
 ///
 /// # Errors
 /// There is none; in words.
-pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedBackup, String> {
+pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedBackup, Message> {
     let name = &volume.spec.name;
     let plan = volume.spec.backup.as_ref();
     let dump = plan.is_some_and(|plan| plan.hook.is_some());
     if dump && plan.is_none_or(|plan| plan.verify.is_none()) {
-        return Err(format!(
-            "nobody has said which command reads the dumps of volume {name} into a new database: orchctl volume set {name} --verify COMMAND"
-        ));
+        return Err(message!(NoVerifyCommand { volume: name }));
     }
     let taken = |time: &str| {
         let at = time.parse::<jiff::Timestamp>().ok()?;
@@ -351,18 +349,18 @@ pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedB
     let found = good(Some(true)).or_else(|| good(None).filter(|_| to == FailoverTo::AnyBackup));
     let Some(Snapshot { id, time, verified, .. }) = found else {
         let kind = if to == FailoverTo::Backup { "verified backup" } else { "good backup" };
-        return Err(format!("it sees no {kind} of volume {name}"));
+        return Err(message!(NoUsableBackup { kind, volume: name }));
     };
-    let taken = taken(time).ok_or_else(|| format!("the time of backup {id} is not understood: {time}"))?;
+    let taken = taken(time).ok_or_else(|| message!(BackupTimeInvalid { id, time }))?;
     Ok(UsedBackup { snapshot: id.clone(), taken, dump, verified: verified.is_some() })
 }
 
 /// How a replica's volume gets to another node, or why it does not; `None`: it waits for its node.
-pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
+pub(crate) fn waits(store: &Store, service: &Service) -> Option<Message> {
     let lost = of(store, service)?;
     let moving = moving(store, &lost.volume).filter(|moving| moving.from == lost.node);
     if let Some(moving) = moving.filter(|moving| moving.is_under_way()) {
-        return Some(format!("node {} is taking over{}", node_name(store, moving.to), last_try(moving)));
+        return Some(message!(TakingOver { node: node_name(store, moving.to) }).and(last_try(moving)));
     }
     if let Some(why) = newer_data(store, service, &lost) {
         return Some(why);
@@ -370,32 +368,28 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
     let left = lost.due.since(store.time());
     if !left.is_zero() {
         let with = match lost.to {
-            FailoverTo::Backup | FailoverTo::AnyBackup => "a backup",
-            FailoverTo::Secondary => "the data of its secondary",
-            FailoverTo::Primary => "a new copy of its primary",
+            FailoverTo::Backup | FailoverTo::AnyBackup => message!(FromBackup),
+            FailoverTo::Secondary => message!(FromSecondary),
+            FailoverTo::Primary => message!(FromPrimary),
         };
-        return Some(format!("in {} s another node takes over with {with}", left.as_secs()));
+        return Some(message!(FailoverDue { seconds: left.as_secs(), source: with }));
     }
     if let Err(why) = successor(store, &lost, &[]) {
         // Its home is advised next to this.
         let is_emptied = lost.to == FailoverTo::Secondary && store.node(lost.node).is_none();
-        let care = if is_emptied {
-            "; with another home it begins empty: save the secondary's data first"
-        } else {
-            ""
-        };
-        return Some(format!("no other node can take over: {why}{care}"));
+        let care = is_emptied.then(|| message!(SaveSecondaryFirst));
+        return Some(message!(NoFailoverNode).because(why).and(care));
     }
     // Not that of an earlier outage.
     let is_down = store.node(lost.node).is_some_and(|node| node.state == NodeState::Down);
     let is_of_now =
         |it: &VolumeMove| it.failover.as_ref().is_some_and(|it| !is_down || it.lost >= lost.since);
     let VolumeMove { to, problem, .. } = moving.filter(|it| is_of_now(it) && !it.problem.is_empty())?;
-    Some(format!("node {} could not take over: {problem}", node_name(store, *to)))
+    Some(message!(TakeoverFailed { node: node_name(store, *to), problem }))
 }
 
-fn last_try(moving: &VolumeMove) -> String {
-    if moving.last_try.is_empty() { String::new() } else { format!("; last try: {}", moving.last_try) }
+fn last_try(moving: &VolumeMove) -> Option<Message> {
+    (!moving.last_try.is_empty()).then(|| message!(MoveLastTry { detail: moving.last_try }))
 }
 
 /// Whether the service is a secondary that must not start with what its home has.
@@ -444,20 +438,13 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
             .is_some_and(|it| it.state == NodeState::Ready && it.facts.volumes.contains(name));
     let why = match (moved.is_under_way(), former) {
         // Its service is scaled to 0 meanwhile, so that no replica tells of it.
-        (true, _) if moved.step != MoveStep::Fill => moved.secondary().map(|_| {
-            format!("its secondary on node {to} is taking over from node {lost}{}", last_try(moved))
-        })?,
-        (true, _) => format!(
-            "node {to} is taking over from node {lost}: its service reads a backup, and gets no requests until then; {data}"
-        ),
-        (false, None) => format!("node {to} took over from node {lost}, which was removed: {data}"),
-        (false, Some(_)) if !is_replaced => format!(
-            "node {to} took over from node {lost}, and is away or has lost the volume: keep the former data on node {lost}"
-        ),
-        (false, Some(_)) => format!(
-            "node {to} took over from node {lost}: {data}. {left} is on node {lost} only; when nobody needs it: \
-             orchctl volume rm {name} --node {lost} --confirm {name}"
-        ),
+        (true, _) if moved.step != MoveStep::Fill => {
+            moved.secondary().map(|_| message!(SecondaryTakingOver { to, lost }).and(last_try(moved)))?
+        }
+        (true, _) => message!(TakingOverFromBackup { to, lost, data }),
+        (false, None) => message!(FailedOverFromRemoved { to, lost, data }),
+        (false, Some(_)) if !is_replaced => message!(FailedOverAndLost { to, lost }),
+        (false, Some(_)) => message!(FailedOver { to, lost, data, left, volume: name }),
     };
     // As when it takes over again from the node that took over from it.
     let own = store
@@ -467,6 +454,7 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
         .flat_map(|node| &node.facts.volumes);
     let is_aside = |own: &&str| set_aside_of(own) == Some(name);
     let aside = own.map(String::as_str).filter(is_aside).collect::<Vec<_>>().join(", ");
-    let why = if aside.is_empty() { why } else { format!("{why}; set aside on node {to}: {aside}") };
-    Some(Waiting::new(format!("volume {name}"), why, failover.lost))
+    let why =
+        if aside.is_empty() { why } else { why.and(message!(VolumesSetAside { node: to, volumes: aside })) };
+    Some(Waiting::new(SubjectKind::Volume.named(name), why, failover.lost))
 }

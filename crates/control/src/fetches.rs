@@ -7,7 +7,9 @@ use std::{
 
 use model::{
     id::{NodeId, ServiceId},
+    message,
     service::{Service, TaskTemplate, TemplateVersion},
+    status::Message,
     task::Task,
     time::ClusterTime,
 };
@@ -55,9 +57,9 @@ pub struct Fetches {
     /// Each with when it was first wanted.
     pub(crate) wanted: BTreeMap<Fetch, ClusterTime>,
     /// Why the last try failed, of those that are tried again.
-    pub(crate) delayed: BTreeMap<Fetch, String>,
+    pub(crate) delayed: BTreeMap<Fetch, Message>,
     /// When it was there, or why it never will be.
-    pub(crate) known: BTreeMap<Fetch, Result<ClusterTime, String>>,
+    pub(crate) known: BTreeMap<Fetch, Result<ClusterTime, Message>>,
 }
 
 impl Fetches {
@@ -88,7 +90,7 @@ impl Fetches {
     }
 
     /// Notes what became of one; to be followed by a look at its service.
-    pub fn settled(&mut self, fetch: Fetch, outcome: Result<ClusterTime, String>) {
+    pub fn settled(&mut self, fetch: Fetch, outcome: Result<ClusterTime, Message>) {
         if self.wanted.contains_key(&fetch) {
             self.delayed.remove(&fetch);
             self.known.insert(fetch, outcome);
@@ -96,7 +98,7 @@ impl Fetches {
     }
 
     /// Notes why one takes longer; to be followed by a look at its service.
-    pub fn delayed(&mut self, fetch: Fetch, why: String) {
+    pub fn delayed(&mut self, fetch: Fetch, why: Message) {
         if self.wanted.contains_key(&fetch) {
             self.delayed.insert(fetch, why);
         }
@@ -121,20 +123,20 @@ impl Fetches {
     }
 
     /// Why an image did not come to a node; `None`: it has, or may still.
-    pub(crate) fn refusal(&self, fetch: &Fetch, patience: Duration, now: ClusterTime) -> Option<String> {
+    pub(crate) fn refusal(&self, fetch: &Fetch, patience: Duration, now: ClusterTime) -> Option<Message> {
         if let Some(outcome) = self.known.get(fetch) {
             return outcome.as_ref().err().cloned();
         }
         let since = self.wanted.get(fetch).filter(|since| **since + patience <= now);
-        let why = || self.delayed.get(fetch).map_or("it has not said why", |why| why);
-        since.map(|_| format!("not within {} s: {}", patience.as_secs(), why()))
+        let why = || self.delayed.get(fetch).cloned().unwrap_or_else(|| message!(NoCauseReported));
+        since.map(|_| message!(FetchTimeout { seconds: patience.as_secs() }).because(why()))
     }
 
     /// The nodes whose last try for a service's image has failed, and why.
-    pub(crate) fn failing(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, &str)> {
+    pub(crate) fn failing(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, &Message)> {
         self.wanted.keys().filter(move |fetch| fetch.service == service).filter_map(|fetch| {
             let why = self.known.get(fetch).map_or(self.delayed.get(fetch), |known| known.as_ref().err())?;
-            Some((fetch.node, why.as_str()))
+            Some((fetch.node, why))
         })
     }
 
@@ -180,11 +182,14 @@ mod tests {
         let fetch = Fetch { service, template: TemplateVersion(2), begun: start, node: NodeId(3) };
         let mut fetches = Fetches::carried_out();
         fetches.want(service, &[fetch].into(), start);
-        fetches.delayed(fetch, "no route to host".into());
-        fetches.settled(fetch, Err("manifest unknown".into()));
+        fetches.delayed(fetch, message!(LoggedError { detail: "no route to host" }));
+        fetches.settled(fetch, Err(message!(LoggedError { detail: "manifest unknown" })));
         assert_eq!(fetches.ask_again(service, pause, start + 5 * pause), Some(start + 6 * pause));
         assert_eq!(fetches.ask_again(service, pause, start + 6 * pause), None);
         assert!(fetches.known.is_empty());
-        assert_eq!(fetches.failing(service).collect::<Vec<_>>(), [(fetch.node, "manifest unknown")]);
+        assert_eq!(
+            fetches.failing(service).collect::<Vec<_>>(),
+            [(fetch.node, &message!(LoggedError { detail: "manifest unknown" }))]
+        );
     }
 }

@@ -13,8 +13,10 @@ use model::{
     id::NodeId,
     item::{FileMount, ItemKind},
     job::JobStatus,
+    message,
     node::{Node, NodeClass, NodeState},
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
+    status::Message,
     task::{Task, TaskState},
     volume::{MoveStep, VolumeMove},
     volume_copy::confirm_command,
@@ -436,17 +438,15 @@ fn written_on(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId
 
 /// That a replica reads another copy of a volume than the one that is written to. It stays where it
 /// ran: 0.2 placed it so, both copies were made at once, or they are one remote directory.
-pub(crate) fn reads_apart(store: &Store, service: &Service) -> Option<String> {
+pub(crate) fn reads_apart(store: &Store, service: &Service) -> Option<Message> {
     volumes(&service.spec.template).filter(|_| service.spec.mode != Mode::Global).find_map(|volume| {
         let written = written_on(store, service, volume);
         let there = *written.first().filter(|_| written.len() == 1)?;
-        let current = store.replicas_of_service(service.id).filter(|task| task.is_active() && store.is_current(task));
+        let current =
+            store.replicas_of_service(service.id).filter(|task| task.is_active() && store.is_current(task));
         let here = current.filter_map(|task| task.node).find(|node| *node != there)?;
         let [here, there] = [here, there].map(|node| node_name(store, node));
-        Some(format!(
-            "it reads volume {volume} on node {here}, and it is written to on node {there}; unless the two are one remote \
-             directory: orchctl volume set-home {volume} {there}"
-        ))
+        Some(message!(ReadsOtherCopy { volume, here, there }))
     })
 }
 
@@ -482,7 +482,7 @@ fn left_behind(
 
 /// Why a declaration cannot take the place of a service's: its constraints exclude the node
 /// that has a replica's data, or it mounts a volume of another node.
-pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<String> {
+pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<Message> {
     let volume_node = |slot| of_volumes(store, service, &new.template, slot).node();
     if let Some(why) = local_data::abandoned_by(store, service, new, volume_node) {
         return Some(why);
@@ -494,17 +494,16 @@ pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<S
             apart @ Home::Apart { .. } if task.node.is_some() => return apart.waits(store),
             _ => return None,
         };
-        if let Some(why) = used_elsewhere(store, service, new, (node, &volume)).filter(|_| task.node == Some(node)) {
+        if let Some(why) =
+            used_elsewhere(store, service, new, (node, &volume)).filter(|_| task.node == Some(node))
+        {
             return Some(why);
         }
         let place = store.node(node)?;
-        let broken = new.template.placement.constraints.iter().find(|constraint| !constraint.admits(place))?;
+        let broken =
+            new.template.placement.constraints.iter().find(|constraint| !constraint.admits(place))?;
         let name = node_name(store, node);
-        Some(format!(
-            "node {name} has volume {volume}, which this service uses, and {broken} excludes it; to take the data along, \
-             remove the constraints first, then orchctl volume move {volume} --to NODE; if its newest data is elsewhere \
-             already: orchctl volume set-home {volume} NODE"
-        ))
+        Some(message!(ConstraintExcludesVolume { node: name, volume, constraint: broken }))
     })
 }
 
@@ -515,7 +514,7 @@ fn used_elsewhere(
     service: &Service,
     new: &ServiceSpec,
     (node, tie): (NodeId, &str),
-) -> Option<String> {
+) -> Option<Message> {
     let had = |volume: &str| service.spec.template.container.has_volume(volume);
     let is_declared = |volume: &str| declared(store, &new.template).any(|(name, _)| name == volume);
     let mut added = volumes(&new.template).filter(|volume| had(tie) && !had(volume) && !is_declared(volume));
@@ -530,11 +529,7 @@ fn used_elsewhere(
         others.find_map(|other| Some((volume, &other.spec.name, elsewhere(other)?)))
     })?;
     let [here, there] = [node, there].map(|node| node_name(store, node));
-    Some(format!(
-        "service {other} uses volume {volume} on node {there}, and this one has volume {tie} on node {here}; first \
-         bring the two together: orchctl volume move {tie} --to {there}; or, if each node has {volume} from one \
-         server, add \"cache\" to the --mount"
-    ))
+    Some(message!(VolumeUsedElsewhere { other, volume, there, tie, here }))
 }
 
 /// The volume for whose move a service has no replicas until the move ends.
@@ -614,25 +609,30 @@ pub(crate) fn waits_for_removed(store: &Store, service: &Service, slot: Slot) ->
 }
 
 /// That one of several replicas had its own copy on a removed node.
-pub(crate) fn removed(store: &Store, service: &Service, slot: Slot) -> Option<String> {
+pub(crate) fn removed(store: &Store, service: &Service, slot: Slot) -> Option<Message> {
     let template = &service.spec.template;
     let has_own = template.container.has_exclusive_volume() || template.placement.max_per_node == 1;
     service.slots().nth(1).filter(|_| has_own)?;
     let (node, volume) = (removed_home(store, service, slot)?, volumes(template).next()?);
-    Some(format!("volume {volume} was on node {node}, which was removed"))
+    Some(message!(VolumeNodeRemoved { volume, node }))
 }
 
 /// The same, and how the service gets a replica in its place.
-pub(crate) fn how_to_give_up(store: &Store, service: &Service, slot: Slot) -> Option<String> {
+pub(crate) fn how_to_give_up(store: &Store, service: &Service, slot: Slot) -> Option<Message> {
     let removed = removed(store, service, slot)?;
     let template = &service.spec.template;
     let volume = volumes(template).next()?;
     let beside = nodes_beside(store, service, template, slot);
     let (start, node) = match store.nodes_with_volume(volume).find(|node| !beside.contains(node)) {
-        Some(node) => (format!("the copy on node {}", node_name(store, node)), node_name(store, node)),
-        None => ("an empty volume".to_owned(), "NODE".to_owned()),
+        Some(node) => (message!(CopyOnNode { node: node_name(store, node) }), node_name(store, node)),
+        None => (message!(EmptyVolume), "NODE".to_owned()),
     };
-    Some(format!("{removed}; to start this replica with {start}: {}", confirm_command(volume, &node)))
+    Some(removed.and(message!(ConfirmReplicaStart {
+        start,
+        command: confirm_command(volume, &node),
+        volume,
+        node
+    })))
 }
 
 /// The task of the slot's newest container that had one of the template's volumes.
@@ -659,7 +659,7 @@ fn shares(service: &Service, template: &TaskTemplate, task: &Task) -> bool {
 }
 
 /// Why a task is not where its volume is; `None`: it is, or has none.
-pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<String> {
+pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<Message> {
     // A global service has a volume on each node, and its task would be made there again.
     if service.spec.mode == Mode::Global {
         return None;
@@ -669,7 +669,7 @@ pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<Str
     if home == UNKNOWN_HOME {
         return Some(unknown(volume));
     }
-    Some(format!("the home of volume {volume} is node {}", node_name(store, home)))
+    Some(message!(HomeMoved { volume, node: node_name(store, home) }))
 }
 
 /// Whether a volume has a declared home, and was removed there and everywhere else or never made.
@@ -677,16 +677,18 @@ fn is_nowhere(store: &Store, volume: &str) -> bool {
     store.has_home(volume) && store.nodes().all(|node| node.facts.lacks_volume(volume))
 }
 
-fn unknown(volume: &str) -> String {
-    format!(
-        "volume {volume} may have moved before the managers' restore or recovery; name the node with its newest copy: \
-         orchctl volume set-home {volume} NODE"
-    )
+fn unknown(volume: &str) -> Message {
+    message!(HomeUnknown { volume })
 }
 
 /// That the machine of a lost or removed node has joined again, as another node, and still has a
 /// volume of the service. Nothing proves that it is the same machine, so an administrator decides.
-pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, volume: &str) -> Option<String> {
+pub(crate) fn joined_again(
+    store: &Store,
+    service: &Service,
+    former: NodeId,
+    volume: &str,
+) -> Option<Message> {
     let is_same_machine = |node: &Node| match store.node(former) {
         Some(known) => node.facts.hostname == known.facts.hostname && node.joined > known.joined,
         // Its name went with it. A node that is younger than its last task has no old copy.
@@ -703,10 +705,7 @@ pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, vol
     };
     let node = nodes.find(|node| is_same_machine(node) && !tried.is_some_and(|it| may_be_tried(node, it)))?;
     let (name, id) = (&node.facts.hostname, node.id);
-    Some(format!(
-        "a new node {name} has a volume {volume} too; if that is the lost machine and no older copy, go \
-         on with it: orchctl volume set-home {volume} {id}"
-    ))
+    Some(message!(MachineJoinedAgain { node: name, volume, id }))
 }
 
 /// Whether a task has data on its node, so that no constraint takes it away from there.
@@ -727,53 +726,40 @@ impl Home {
     }
 
     /// What a replica waits for that cannot run at home; `None`: it has none.
-    pub(crate) fn waits(&self, store: &Store) -> Option<String> {
+    pub(crate) fn waits(&self, store: &Store) -> Option<Message> {
         match self {
             Home::Open { .. } => None,
             Home::Pinned(pin) => Some(pin.waits(store)),
             Home::At { node: UNKNOWN_HOME, volume } => Some(unknown(volume)),
-            Home::At { node, volume } if store.node(*node).is_none() => Some(format!(
-                "volume {volume} was on node {node}, which was removed; name the node that has it or is to have it: \
-                 orchctl volume set-home {volume} NODE"
-            )),
-            Home::At { node, volume } if is_nowhere(store, volume) => Some(format!(
-                "waits for node {}, the home of volume {volume}, which no node has; for another one: orchctl volume \
-                 set-home {volume} NODE",
-                node_name(store, *node)
-            )),
+            Home::At { node, volume } if store.node(*node).is_none() => {
+                Some(message!(HomeRemoved { volume, node }))
+            }
+            Home::At { node, volume } if is_nowhere(store, volume) => {
+                Some(message!(WaitsForEmptyHome { node: node_name(store, *node), volume }))
+            }
             Home::At { node, volume } => {
-                Some(format!("waits for node {}, which has volume {volume}", node_name(store, *node)))
+                Some(message!(WaitsForHome { node: node_name(store, *node), volume }))
             }
             Home::Apart { node, volume, other, elsewhere } => {
                 let [here, there] = [node, elsewhere].map(|node| node_name(store, *node));
                 let mend = match store.node(*elsewhere).is_some_and(|node| node.state == NodeState::Ready) {
-                    true => format!("bring them together: orchctl volume move {other} --to {here}"),
-                    false => format!("wait for {there}, which is away, and move it then"),
+                    true => message!(MoveVolumeTogether { other, here }),
+                    false => message!(MoveVolumeLater { there }),
                 };
-                Some(format!(
-                    "volume {volume} is on node {here}, and volume {other} on node {there}; {mend}; or, to go on with \
-                     what {here} has of it: orchctl volume set-home {other} {here}"
-                ))
+                Some(message!(VolumesApart { volume, here, other, there, advice: mend }))
             }
             Home::Unclear { nodes, volume, replicas } => {
                 let names: Vec<String> = nodes.iter().map(|node| node_name(store, *node)).collect();
                 let who = match &names[..] {
                     [name] => {
-                        format!("node {name} has a volume {volume}, and the node where it ran has none")
+                        message!(VolumeOnOtherNode { node: name, volume })
                     }
-                    _ => format!("nodes {} have a volume {volume}", names.join(" and ")),
+                    _ => message!(VolumeOnSeveralNodes { nodes: names.join(" and "), volume }),
                 };
-                let set_home = format!("{who}: orchctl volume set-home {volume} NODE");
                 Some(match replicas {
-                    Replicas::One => set_home,
-                    Replicas::Several => format!(
-                        "{set_home}, for all replicas; if each node is to go on with its own, make the service global"
-                    ),
-                    Replicas::OnePerNode => format!(
-                        "{who}, and it is not known which replica had which; remove copies that are too many \
-                         (orchctl volume rm {volume} --node NODE), or declare one service for each replica, with a \
-                         constraint for its node"
-                    ),
+                    Replicas::One => message!(HomeUnclear { holders: who, volume }),
+                    Replicas::Several => message!(HomeUnclearForReplicas { holders: who, volume }),
+                    Replicas::OnePerNode => message!(CopiesUnassigned { holders: who, volume }),
                 })
             }
         }
@@ -781,13 +767,18 @@ impl Home {
 
     /// The same, with how long its node has been away; `None` also when that is there, and lacks
     /// something.
-    pub(crate) fn waits_since(&self, store: &Store) -> Option<String> {
+    pub(crate) fn waits_since(&self, store: &Store) -> Option<Message> {
         if self.node().and_then(|node| store.node(node)).is_some_and(|node| node.state == NodeState::Ready) {
             return None;
         }
         let Home::At { node, .. } = self else { return self.waits(store) };
         let away = store.node(*node).filter(|node| node.state == NodeState::Down);
-        let away = away.map(|node| format!(", away for {} s", store.time().since(node.since).as_secs()));
-        Some(self.waits(store)? + &away.unwrap_or_default())
+        let waits = self.waits(store)?;
+        Some(match away {
+            Some(node) => {
+                message!(HomeAway { why: waits, seconds: store.time().since(node.since).as_secs() })
+            }
+            None => waits,
+        })
     }
 }

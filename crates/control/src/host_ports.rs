@@ -4,11 +4,12 @@
 
 use model::{
     container::{PortSpec, Protocol},
+    message,
     node::Node,
-    obstacle::port_kept_by,
     route::changed_target,
     service::{Rollout, Service, ServiceSpec},
     stack::NAMESPACE,
+    status::Message,
     validate::Problem,
 };
 use store::Store;
@@ -39,10 +40,7 @@ pub fn ports_meeting_on(store: &Store, changed: &Node) -> Vec<Problem> {
         // A service has its own ports or those of its way back, never both.
         let mut others = all().filter(|other| kind == "cron" || other.name != name || *other == spec);
         let other = others.find(|other| other.ports.iter().any(|it| is_same(port, it.published)))?;
-        let message = format!(
-            "{kind} {name} would have it there (mode=host), and it answers for service {} on every server node",
-            other.name
-        );
+        let message = message!(HostPortMeetsIngress { kind, name, service: other.name });
         Some(Problem { path: format!("port {}", port.published), message })
     };
     let coming = with_crons(store, all()).filter(|(.., spec)| comes(spec));
@@ -74,10 +72,7 @@ pub fn clashes(
             && runs_where_ports_answer(store, new)
             && let Some(other) = others().chain([new]).find(answers)
         {
-            let message = format!(
-                "port {} answers for service {} on every server node; take another one, or keep this service off them by a constraint",
-                port.published, other.name
-            );
+            let message = message!(PortUsedByIngress { port: port.published, service: other.name });
             problems
                 .push(Problem { path: format!("template.container.ports[{position}].published"), message });
         }
@@ -90,10 +85,7 @@ pub fn clashes(
         if !had.iter().any(|had| had.published == port.published)
             && let Some((kind, name, _)) = with_crons(store, others()).find(|(.., spec)| has_it(spec))
         {
-            let message = format!(
-                "port {} belongs to {kind} {name} on the nodes that run it (mode=host); take another one",
-                port.published
-            );
+            let message = message!(PortUsedOnHost { port: port.published, kind, name });
             problems.push(Problem { path: format!("ports[{position}].published"), message });
         }
     }
@@ -103,7 +95,7 @@ pub fn clashes(
 /// Why a declaration cannot have a number that another service gives up in an unfinished release:
 /// the way back cannot be refused, and would not serve without it. Not within a stack, whose
 /// services go back together.
-pub fn port_of_way_back(store: &Store, old: Option<&Service>, new: &ServiceSpec) -> Option<String> {
+pub fn port_of_way_back(store: &Store, old: Option<&Service>, new: &ServiceSpec) -> Option<Message> {
     let stack = new.labels.get(NAMESPACE);
     let is_other = |other: &&Service| {
         (old.is_none_or(|old| old.id != other.id) && !other.removing)
@@ -119,11 +111,7 @@ pub fn port_of_way_back(store: &Store, old: Option<&Service>, new: &ServiceSpec)
                 && old.is_none_or(|old| !meet(&old.spec, previous).contains(port))
         };
         let port = meet(new, previous).into_iter().find(is_new)?;
-        Some(format!(
-            "port {port} is needed again if release {} {}",
-            other.template.0,
-            port_kept_by(&other.spec.name)
-        ))
+        Some(message!(PortKeptForRollback { port, release: other.template.0, service: other.spec.name }))
     })
 }
 
@@ -166,7 +154,7 @@ fn conflicts(store: &Store, one: &ServiceSpec, other: &ServiceSpec, of_all_nodes
 }
 
 /// Why a way back to `earlier` would close a port until a freeze ends. It waits for nothing else.
-pub fn port_closed_by_return(store: &Store, service: &Service, earlier: &ServiceSpec) -> Option<String> {
+pub fn port_closed_by_return(store: &Store, service: &Service, earlier: &ServiceSpec) -> Option<Message> {
     let mut earlier = earlier.clone();
     (earlier.update.pre_deploy, earlier.update.canary) = (None, None);
     changes_mode_while_held(store, service, &earlier).map(|problem| problem.message)
@@ -194,10 +182,7 @@ fn changes_mode_while_held(store: &Store, old: &Service, new: &ServiceSpec) -> O
             nodes.find_map(|node| store.freeze_of(node, store.time())).map(|_| "the end of a freeze")?
         }
     };
-    let message = format!(
-        "port {port} changes its mode, and would not serve while this release waits for {waits_for}; change it in a release \
-         that does not wait, or take another number"
-    );
+    let message = message!(PortModeChangeHeld { port, waits_for });
     Some(Problem { path: "ports".to_owned(), message })
 }
 

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use model::{
     id::TaskId,
+    message,
     node::NodeState,
     service::{Mode, Service, Slot, TaskTemplate},
+    status::Message,
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -26,7 +28,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 pub(crate) struct Held {
     /// Until then; `None`: until something changes.
     pub(crate) until: Option<ClusterTime>,
-    pub(crate) why: String,
+    pub(crate) why: Message,
 }
 
 /// How long after its node went down a container may run at most. A cluster's time goes up to a
@@ -68,7 +70,7 @@ pub(crate) fn held(
 }
 
 /// Why no container with a lease can start in a slot until a person acts.
-pub(crate) fn held_without_end(store: &Store, service: &Service, slot: Slot) -> Option<String> {
+pub(crate) fn held_without_end(store: &Store, service: &Service, slot: Slot) -> Option<Message> {
     let lost = store.tasks_of_slot(service.id, slot).filter(|task| is_on_lost_node(store, task));
     let mut held = lost.filter_map(|task| by(store, service, task, ClusterTime(0)));
     held.find(|held| held.until.is_none()).map(|held| held.why)
@@ -102,21 +104,16 @@ fn by(store: &Store, service: &Service, task: &Task, began: ClusterTime) -> Opti
         (true, _) => task.since,
         (false, Some(node)) => node.since,
         (false, None) => {
-            let why = format!("waits for the end of its container on node {name}");
+            let why = message!(WaitsForContainerEnd { node: name });
             return Some(Held { until: None, why });
         }
     };
     let Some(lease) = lease else {
         // An administrator who removes a node says that nothing runs there.
-        let why = format!(
-            "its container on node {name} began without a lease and may still run; if the node is off: orchctl node rm {name}"
-        );
+        let why = message!(ContainerWithoutLease { node: name });
         return (!is_lost).then_some(Held { until: None, why });
     };
     let until = since.max(began) + bound(lease);
-    let why = format!(
-        "waits until the lease of node {name} has surely ended, {} s after its loss",
-        bound(lease).as_secs()
-    );
+    let why = message!(WaitsForLease { node: name, seconds: bound(lease).as_secs() });
     Some(Held { until: Some(until), why })
 }

@@ -60,6 +60,7 @@ pub use balance::{Move, moves};
 pub use control::Control;
 pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
 pub use explain_jobs::waiting_cron;
+pub use explain_traffic::problems_on_nodes;
 pub use fetches::{Fetch, Fetches};
 pub use home::{excluded as excludes_home, stopped_for_move};
 pub use host_ports::{
@@ -79,5 +80,5 @@ pub use volume_backup::{
     backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
 };
 pub use volume_loss::required_volumes;
-pub use words::with_cause;
+pub use words::{cause, subject};
 pub use writers::{two_writers, two_writers_on_return, writers_meeting_on};

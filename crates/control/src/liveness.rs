@@ -16,7 +16,9 @@ use std::{
 
 use model::{
     id::NodeId,
+    message,
     node::{NodeClass, NodeState},
+    status::Message,
     time::Instant,
 };
 use planted::Bug;
@@ -106,7 +108,7 @@ impl Liveness {
 
     /// The nodes whose lease has ended although the store has them as ready, and why, in words. Each is returned again
     /// after a second if the store still says ready by then.
-    pub fn expired(&mut self, store: &Store, now: Instant) -> Vec<(NodeId, String)> {
+    pub fn expired(&mut self, store: &Store, now: Instant) -> Vec<(NodeId, Message)> {
         if self.next_deadline().is_some_and(|at| at <= now) && self.most_servers_are_silent(store, now) {
             self.long_patience_until = now + LONG_PATIENCE_LASTS;
         }
@@ -124,9 +126,13 @@ impl Liveness {
             }
             self.set(id, Lease { ends: now + REPEAT, is_expected: false, ..lease });
             let silent = now.since(lease.heard).as_millis();
-            let how =
-                if lease.closed { "its connection closed, and was not back after" } else { "silent for" };
-            expired.push((id, format!("{how} {silent} ms")));
+            expired.push((
+                id,
+                match lease.closed {
+                    true => message!(ConnectionClosed { milliseconds: silent }),
+                    false => message!(HeartbeatTimeout { milliseconds: silent }),
+                },
+            ));
         }
         expired
     }

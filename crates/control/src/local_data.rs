@@ -8,10 +8,12 @@ use model::{
     command::Decision,
     container::{Mount, MountSource},
     id::NodeId,
+    message,
     node::NodeState,
     policy::places::clean,
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     stack::NAMESPACE,
+    status::Message,
     storage::{FormerHome, LocalData, PreviousRun, SlotData, Storage},
     task::Task,
 };
@@ -33,26 +35,26 @@ pub(crate) struct Pin {
 
 impl Pin {
     /// Why the replica does not start elsewhere, with the setting that frees the replica.
-    pub(crate) fn waits(&self, store: &Store) -> String {
+    pub(crate) fn waits(&self, store: &Store) -> Message {
         let Self { node, data, service } = self;
         let cause = match store.node(*node) {
-            Some(_) => format!("waits for node {}, which has {data}", node_name(store, *node)),
-            None => format!("{data} was on node {node}, which was removed"),
+            Some(_) => message!(WaitsForLocalData { node: node_name(store, *node), data }),
+            None => message!(LocalDataNodeRemoved { data, node }),
         };
-        format!("{cause}; to start elsewhere without this data: {}", how_to_unpin(service))
+        cause.and(message!(StartWithoutData).because(how_to_unpin(service)))
     }
 }
 
 /// The command, and the Compose key, that let a replica leave its local data behind.
-pub(crate) fn how_to_unpin(service: &str) -> String {
-    format!("orchctl service update --movable {service} (in a Compose file: x-orch.movable)")
+pub(crate) fn how_to_unpin(service: &str) -> Message {
+    message!(MakeMovable { service })
 }
 
 /// The line of `orchctl why` about a pinned replica whose node is ready.
-pub(crate) fn describe(store: &Store, service: &Service) -> Option<String> {
+pub(crate) fn describe(store: &Store, service: &Service) -> Option<Message> {
     let pin = pin(store, service, &service.spec.template, first_slot(store, service))?;
     let node = store.node(pin.node).filter(|node| node.state == NodeState::Ready)?;
-    Some(format!("the replica stays on node {}, which has {}", node.facts.hostname, pin.data))
+    Some(message!(PinnedByData { node: node.facts.hostname, data: pin.data }))
 }
 
 /// The task that has the slot's newest data.
@@ -206,17 +208,13 @@ pub(crate) fn abandoned_by(
     service: &Service,
     new: &ServiceSpec,
     volume_node: impl FnOnce(Slot) -> Option<NodeId>,
-) -> Option<String> {
+) -> Option<Message> {
     if !service.spec.is_pinned_by_data() || !new.is_pinned_by_data() {
         return None;
     }
     let (name, slot) = (&service.spec.name, first_slot(store, service));
-    let refusal = |data: &LocalData, node: NodeId, fault: String| {
-        format!(
-            "service {name} keeps data in {data} on node {}, and {fault}; copy the data first if you need \
-             it, then repeat the change with --movable (in a Compose file: x-orch.movable)",
-            node_name(store, node)
-        )
+    let refusal = |data: &LocalData, node: NodeId, fault: Message| {
+        message!(LocalDataAbandoned { service: name, data, node: node_name(store, node), cause: fault })
     };
     if let Some(last) = last_run(store, service, slot) {
         let is_data = |mount: &&Mount| {
@@ -226,7 +224,7 @@ pub(crate) fn abandoned_by(
         if let Some(target) = targets.find(|it| new.template.container.mount_at(it).filter(is_data).is_some())
         {
             let data = LocalData::AnonymousVolume(target.clone());
-            return Some(refusal(&data, last.node?, "the new mount at that path would hide it".to_owned()));
+            return Some(refusal(&data, last.node?, message!(MountHidesData)));
         }
     }
     let Pin { node, data, .. } = pin(store, service, &new.template, slot)?;
@@ -235,25 +233,25 @@ pub(crate) fn abandoned_by(
     let mut added = new.template.placement.constraints.iter();
     let known = &service.spec.template.placement.constraints;
     if let Some(broken) = added.find(|constraint| !known.contains(constraint) && !constraint.admits(home)) {
-        return Some(refusal(&data, node, format!("the constraint {broken} excludes that node")));
+        return Some(refusal(&data, node, message!(ConstraintExcludesData { constraint: broken })));
     }
     let has_new_volume =
         new.template.container.volumes().any(|it| !service.spec.template.container.has_volume(it));
     let elsewhere = volume_node(slot).filter(|other| has_new_volume && *other != node)?;
-    Some(refusal(&data, node, format!("its new volume is on node {}", node_name(store, elsewhere))))
+    Some(refusal(&data, node, message!(NewVolumeElsewhere { node: node_name(store, elsewhere) })))
 }
 
 /// Why a service cannot follow a named volume to another node.
-pub fn prevents_move(store: &Store, service: &Service) -> Option<String> {
+pub fn prevents_move(store: &Store, service: &Service) -> Option<Message> {
     let Pin { node, data, service } = pin(store, service, &service.spec.template, first_slot(store, service))
         .filter(|_| service.job.is_none())?;
     store.node(node).filter(|node| node.state == NodeState::Ready).map(|node| {
-        format!(
-            "service {service} also keeps data in {data} on node {}, which would not move; copy the data \
-             first if you need it, then: {}",
-            node.facts.hostname,
-            how_to_unpin(&service)
-        )
+        message!(LocalDataPreventsMove {
+            service,
+            data,
+            node: node.facts.hostname,
+            advice: how_to_unpin(&service)
+        })
     })
 }
 

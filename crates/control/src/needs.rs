@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use model::{
     external::address_of,
     job::JobState,
+    message,
     service::{Service, ServiceSpec},
+    status::Message,
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -18,38 +20,40 @@ use crate::{
 };
 
 /// What of it is not there, in words; `None` when a task may start.
-pub fn missing(store: &Store, service: &Service) -> Option<String> {
+pub fn missing(store: &Store, service: &Service) -> Option<Message> {
     service.spec.needs.iter().find_map(|name| {
         if let Some(address) = address_of(name) {
             return match store.external(address) {
-                None => Some(format!("{address}, to which no manager has connected yet")),
+                None => Some(message!(AddressUnchecked { address })),
                 Some(known) if !known.problem.is_empty() => {
-                    Some(format!("{address}, which managers cannot reach: {}", known.problem))
+                    Some(message!(AddressUnreachable { address, detail: known.problem }))
                 }
                 Some(_) => None,
             };
         }
         let why = match store.service_by_name(name) {
-            None => "which does not exist",
+            None => message!(DependencyMissing { name }),
             Some(needed) if needed.job.as_ref().is_some_and(|job| job.state == JobState::Failed) => {
                 // Replicas of this release go on running all the same, so lost ones are replaced.
                 let has_run = |task: &Task| store.is_current(task) && !task.observed.container.is_empty();
                 if service.job.is_none() && store.replicas_of_service(service.id).any(has_run) {
                     return None;
                 }
-                "a job that has failed"
+                message!(DependencyJobFailed { name })
             }
             Some(needed) if needed.job.is_some() && since(store, needed, healthy_since).is_none() => {
-                "a job that is not complete"
+                message!(DependencyJobIncomplete { name })
             }
             Some(needed) if needed.job.is_none() && working(store, needed).next().is_none() => {
-                "of which no replica is healthy"
+                message!(DependencyUnhealthy { name })
             }
-            Some(needed) if failover::is_filling(store, needed) => "which reads its backup",
-            Some(needed) if loads::by_needed(store, service, needed).is_some() => "which is being restored",
+            Some(needed) if failover::is_filling(store, needed) => message!(DependencyReadsBackup { name }),
+            Some(needed) if loads::by_needed(store, service, needed).is_some() => {
+                message!(DependencyRestoring { name })
+            }
             Some(_) => return None,
         };
-        Some(format!("service {name}, {why}"))
+        Some(why)
     })
 }
 

@@ -9,10 +9,11 @@ use std::{
 use model::{
     command::Decision,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
+    message,
     node::{Availability, NodeClass, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
-    session::BIND_MISSING,
-    task::{Inheritance, NO_IMAGE, PendingReason, Task},
+    status::{Message, ReasonCode},
+    task::{Inheritance, PendingReason, Task},
     time::ClusterTime,
 };
 use rustc_hash::FxHashMap;
@@ -43,6 +44,14 @@ const MAX_REASON_BYTES: usize = 2 << 20;
 /// Up to so many waiting tasks have the exact counts of their refusal stored; of more, only a change in which filters
 /// refuse is stored, or every node event would rewrite thousands of tasks.
 const MAX_EXACT_REASONS: usize = 64;
+
+/// The rejections that say that a node lacks something which another node may have.
+const LACKS_IMAGE_OR_PATH: [ReasonCode; 4] = [
+    ReasonCode::ImageUnavailable,
+    ReasonCode::ImageNotOnNode,
+    ReasonCode::ImageGoneAfterPull,
+    ReasonCode::BindSourceMissing,
+];
 
 /// What is looked at again when its time comes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +143,7 @@ pub(crate) struct Pass<'a> {
     /// Whether a service's release waits for that of another one: each slot asks as well.
     pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
     /// What each service needs and is not there: each of its slots that is placed asks.
-    pub(crate) missing_needs: FxHashMap<ServiceId, Option<String>>,
+    pub(crate) missing_needs: FxHashMap<ServiceId, Option<Message>>,
     /// The replicas of each drained node for which no room is left when all others have moved.
     pub(crate) stuck: Option<StuckByNode>,
     /// Of the nodes that take a service, since when the first is ready and when it joined: each
@@ -180,7 +189,7 @@ impl Pass<'_> {
 
     fn count(&mut self, reason: &PendingReason) {
         self.reason_bytes +=
-            reason.message.len() + reason.filters.iter().map(|it| it.filter.len()).sum::<usize>();
+            reason.message.size() + reason.filters.iter().map(|count| count.filter.size()).sum::<usize>();
     }
 
     /// Notes that something was, or remains to be, decided for a slot.
@@ -207,12 +216,12 @@ impl Pass<'_> {
         self.soft.waiting.entry(service).or_default().insert(slot);
     }
 
-    pub(crate) fn stop(&mut self, task: &Task, reason: impl Into<String>) {
+    pub(crate) fn stop(&mut self, task: &Task, reason: Message) {
         self.stop_beside(task, None, reason);
     }
 
     /// Stops one of two in a slot, since the other is kept. While this decision is on its way, another one may have stopped that.
-    pub(crate) fn stop_beside(&mut self, task: &Task, kept: Option<&Task>, reason: impl Into<String>) {
+    pub(crate) fn stop_beside(&mut self, task: &Task, kept: Option<&Task>, reason: Message) {
         self.act(task.service, task.slot);
         let (id, expected) = (task.id, task.generation);
         let service = self.store.service(task.service);
@@ -226,20 +235,20 @@ impl Pass<'_> {
             service: service.map(|service| service.generation),
             keeps: kept.map(|kept| kept.id),
             node: node.map(|node| node.generation),
-            reason: reason.into(),
+            reason,
         });
     }
 
-    pub(crate) fn cancel_move(&mut self, task: &Task, reason: impl Into<String>) {
+    pub(crate) fn cancel_move(&mut self, task: &Task, reason: Message) {
         self.act(task.service, task.slot);
         let (id, expected) = (task.id, task.generation);
-        self.decisions.push(Decision::CancelMove { id, expected, reason: reason.into() });
+        self.decisions.push(Decision::CancelMove { id, expected, reason });
     }
 
-    pub(crate) fn lose(&mut self, task: &Task, reason: impl Into<String>) {
+    pub(crate) fn lose(&mut self, task: &Task, reason: Message) {
         self.act(task.service, task.slot);
         let (id, expected) = (task.id, task.generation);
-        self.decisions.push(Decision::LoseTask { id, expected, reason: reason.into() });
+        self.decisions.push(Decision::LoseTask { id, expected, reason });
     }
 
     pub(crate) fn reap(&mut self, task: &Task) {
@@ -270,7 +279,7 @@ impl Pass<'_> {
 
     /// Replaces a task on a lost node, if another node takes it; otherwise everything stays as it is, so that the task
     /// simply goes on when its node returns.
-    pub(crate) fn replace_if_possible(&mut self, lost: &Task, fill: Fill<'_>, reason: String) {
+    pub(crate) fn replace_if_possible(&mut self, lost: &Task, fill: Fill<'_>, reason: Message) {
         let inherited = self.inherited(&fill);
         let place = self.place(None, &fill, &inherited.avoid);
         if place.is_ok() {
@@ -340,7 +349,7 @@ impl Pass<'_> {
         }
         let Ok(place) = self.place(None, &fill, &inherited.avoid) else { return false };
         if let Some(pending) = pending {
-            self.stop(pending, "the previous replica is restarted until an agent is upgraded");
+            self.stop(pending, message!(RestartedOnOutdatedNode));
         }
         self.push_create(fill, inherited, Ok(place));
         true
@@ -353,7 +362,7 @@ impl Pass<'_> {
 
     fn says_more(&self, old: Option<&PendingReason>, new: &PendingReason) -> bool {
         let Some(old) = old else { return true };
-        let names = |reason: &PendingReason| -> Vec<String> {
+        let names = |reason: &PendingReason| -> Vec<Message> {
             reason.filters.iter().map(|count| count.filter.clone()).collect()
         };
         old != new && (names(old) != names(new) || !self.many_wait())
@@ -377,13 +386,11 @@ impl Pass<'_> {
 
     fn backoff_reason(&self, inherited: &Inheritance, previous: Option<&Task>) -> PendingReason {
         let node = restart::last_rejected_by(inherited).map(|id| words::node_name(self.store, id));
-        let cause = previous.map(|task| task.observed.message.as_str()).unwrap_or_default();
-        let message = format!(
-            "rejected {} in a row, last by {}{}{cause}; waits before the next try",
-            words::times(inherited.failures),
-            node.unwrap_or_default(),
-            if cause.is_empty() { "" } else { ": " },
-        );
+        let rejected = message!(RejectedInARow {
+            times: words::times(inherited.failures),
+            node: node.unwrap_or_default()
+        });
+        let message = rejected.because(previous.map(|task| &task.observed.message)).and(message!(BackingOff));
         PendingReason { message, ..PendingReason::default() }
     }
 
@@ -430,7 +437,8 @@ impl Pass<'_> {
         let image =
             |version| Some((&service.template_of(version)?.container.image, service.pins.get(&version)));
         let is_same = |task: &&Task| image(task.template) == image(fill.version);
-        let lacked = |task: &&Task| was_rejected_for(task, NO_IMAGE) || was_rejected_for(task, BIND_MISSING);
+        let lacked =
+            |task: &&Task| LACKS_IMAGE_OR_PATH.into_iter().any(|reason| was_rejected_for(task, reason));
         self.store.tasks_of_slot(service.id, fill.slot).filter(is_same).filter(lacked).nth(1)?;
         let ran = self.store.tasks_of_service(service.id).filter(is_same);
         let nodes = ran.filter(|task| !task.observed.image.is_empty()).filter_map(|task| task.node);
@@ -448,7 +456,7 @@ impl Pass<'_> {
         let store = self.store;
         let missing = self.missing_needs.entry(fill.service.id);
         if let Some(needed) = missing.or_insert_with(|| needs::missing(store, fill.service)) {
-            let message = format!("waits for {needed}");
+            let message = message!(WaitsFor { awaited: &*needed });
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         let second_writer = || writers::lacks_limit(self.store, fill.service, template, fill.slot);
@@ -456,11 +464,11 @@ impl Pass<'_> {
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         if let Some(volume) = home::changing(self.store, template) {
-            let message = format!("waits for volume {volume}, which is on its way to another node");
+            let message = message!(WaitsForVolumeMove { volume });
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         if failover::is_outdated(self.store, fill.service) {
-            let message = "waits for an empty volume, into which it copies its primary".to_owned();
+            let message = message!(WaitsForEmptyVolume);
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         let times = (self.began, self.now);
@@ -489,7 +497,7 @@ impl Pass<'_> {
                 || (has_directory && self.has_placed_its_directory(fill.service, template)))
         {
             self.wake(self.now, Key::Slot(fill.service.id, fill.slot));
-            let message = "waits until the other users of its volumes have their node".to_owned();
+            let message = message!(WaitsForVolumeUsers);
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         let place = self.place_at(known, fill, template, &home, avoid);
@@ -507,7 +515,7 @@ impl Pass<'_> {
     }
 
     /// Why a task has to wait for another container that may write to its data.
-    fn other_writer(&mut self, fill: &Fill<'_>, template: &TaskTemplate) -> Option<String> {
+    fn other_writer(&mut self, fill: &Fill<'_>, template: &TaskTemplate) -> Option<Message> {
         let service = fill.service;
         // The state does not show yet where this plan has put the hook, or the replica.
         let is_partner = |taken: &Taken| matches!(taken.key, Key::Slot(id, slot) if id == service.id && (slot == Slot::HOOK) != (fill.slot == Slot::HOOK));
@@ -517,7 +525,7 @@ impl Pass<'_> {
             && sole_writer::hook_runs_alone(self.store, service, template)
         {
             self.wake(self.now, Key::Service(service.id));
-            return Some("waits until the other writer of its data has a node".to_owned());
+            return Some(message!(WaitsForOtherWriter));
         }
         let is_placed = |other: &Service| self.placed_with_volumes.contains(&other.id);
         if let Some(why) = sole_writer::other_job(self.store, fill.service, is_placed) {
@@ -618,7 +626,7 @@ impl Pass<'_> {
             claims::refused(self, want, template, reason);
         }
         let waits = || match home::removed(self.store, fill.service, fill.slot) {
-            Some(why) => Some(format!("{why}; see orchctl why {}", fill.service.spec.name)),
+            Some(why) => Some(why.and(message!(SeeWhy { name: fill.service.spec.name }))),
             None => home.waits(self.store),
         };
         place.map_err(|reason| match waits() {
@@ -626,8 +634,7 @@ impl Pass<'_> {
                 let is_ready = only
                     .and_then(|node| self.store.node(node))
                     .is_some_and(|node| node.state == NodeState::Ready);
-                let why = if is_ready { format!(": {}", reason.message) } else { String::new() };
-                PendingReason { message: waits + &why, ..reason }
+                PendingReason { message: waits.because(is_ready.then_some(&reason.message)), ..reason }
             }
             None => reason,
         })
@@ -666,11 +673,11 @@ impl Pass<'_> {
 }
 
 /// Why a job's task has to wait where a replica would not.
-fn job_waits(store: &Store, service: &Service, template: &TaskTemplate) -> Option<String> {
+fn job_waits(store: &Store, service: &Service, template: &TaskTemplate) -> Option<Message> {
     service.job.as_ref()?;
     if let Some(needed) = order::awaited(store, service) {
-        return Some(format!("waits for the new release of service {}", needed.spec.name));
+        return Some(message!(WaitsForRelease { service: needed.spec.name }));
     }
     let volume = loads::under(store, &template.container)?;
-    Some(format!("waits for volume {volume}, which is being restored"))
+    Some(message!(WaitsForRestore { volume }))
 }

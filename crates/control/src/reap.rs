@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     command::Decision,
     id::TokenId,
+    message,
     node::NodeState,
     service::Service,
     stack::{KEPT_FOR_USERS, NAMESPACE},
@@ -78,7 +79,7 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
             {
                 pass.wake(until, Key::Service(service.id));
             } else {
-                pass.stop(task, "the service was removed");
+                pass.stop(task, message!(ServiceRemoved));
             }
         } else if let Some(until) = lease_ends.filter(|until| *until > pass.now) {
             // Its name stays taken, or a new service of that name would run beside the container.
@@ -89,9 +90,9 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
             // The node's return or removal ends the task.
         } else if node_of(pass.store, task).is_none_or(|node| node.state == NodeState::Down) {
             // Nobody answers for it; on its return the node's agent removes what it is not assigned.
-            pass.lose(task, "the service was removed while its node was down");
+            pass.lose(task, message!(RemovedWhileNodeDown));
         } else if is_left_behind(pass.store, task) {
-            pass.lose(task, "the service was removed while its node's engine did not answer");
+            pass.lose(task, message!(RemovedWhileEngineDown));
         }
     }
     if tasks == 0 {

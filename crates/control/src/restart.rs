@@ -14,6 +14,7 @@ use model::{
     time::ClusterTime,
 };
 
+use model::status::ReasonCode;
 use planted::Bug;
 
 /// The pause after the first rejection; it doubles with each further one.
@@ -65,9 +66,9 @@ pub(crate) fn failures(task: &Task) -> u32 {
     before.saturating_add(u32::from(task.observed.state == TaskState::Rejected))
 }
 
-/// Whether its node has rejected a task with a message that begins like this.
-pub(crate) fn was_rejected_for(task: &Task, why: &str) -> bool {
-    task.observed.state == TaskState::Rejected && task.observed.message.starts_with(why)
+/// Whether its node has rejected a task for this reason.
+pub(crate) fn was_rejected_for(task: &Task, reason: ReasonCode) -> bool {
+    task.observed.state == TaskState::Rejected && task.observed.message.is(reason)
 }
 
 /// The node that rejected the slot last.

@@ -7,9 +7,10 @@ use model::{
     command::Decision,
     container::ContainerSpec,
     id::{NodeId, ServiceId, TaskId},
+    message,
     node::{Availability, Node, NodeSpec, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
-    session::BIND_MISSING,
+    status::{Message, ReasonCode},
     task::{DesiredState, Task},
     time::ClusterTime,
 };
@@ -43,7 +44,7 @@ pub struct Stuck {
     /// Its service and slot, such as `ispyb.2`.
     pub replica: String,
     /// What is missing, and where.
-    pub why: String,
+    pub why: Message,
 }
 
 /// The replicas that no other node can take, by the ready node that has them.
@@ -111,19 +112,19 @@ pub(crate) fn stuck_on_all<'s>(
         let want = Want { service, version, only, avoid: &[], hook: false };
         let why = match home {
             _ if runs_once(service) => {
-                "its job has --on-lost fail, and --force would fail it for good: wait for its end".to_owned()
+                message!(JobWouldFail)
             }
             Home::At { node, volume } if node == id => {
-                format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
+                message!(VolumeOnThisNode { volume })
             }
             Home::Pinned(pin) if pin.node == id => {
                 let unpin = local_data::how_to_unpin(&service.spec.name);
-                format!("{} is on this node; to move without this data: {unpin}", pin.data)
+                message!(LocalDataOnThisNode { data: pin.data, advice: unpin })
             }
             _ if let Some(needed) = needs::missing(store, service)
                 .filter(|_| task.observed.is_healthy() || !task.may_have_container()) =>
             {
-                format!("its successor would wait for {needed}")
+                message!(SuccessorWouldWait { awaited: needed })
             }
             _ => {
                 // A drain that is under way waits for none of them: nothing would say that the path
@@ -133,10 +134,7 @@ pub(crate) fn stuck_on_all<'s>(
                     Ok(_) => continue,
                     Err(_) if !barred.is_empty() && fits(&mut nodes, want) => {
                         let names: Vec<_> = barred.iter().map(|id| node_name(store, *id)).collect();
-                        format!(
-                            "a path that it mounts was missing on {}; if it is there by now, --force moves it",
-                            names.join(", ")
-                        )
+                        message!(PathWasMissing { nodes: names.join(", ") })
                     }
                     Err(reason) => missing(store, &mut nodes, want, id).unwrap_or(reason.message),
                 }
@@ -163,7 +161,7 @@ fn without_path(store: &Store, service: &Service, template: &TaskTemplate) -> Ve
     let newest: BTreeMap<NodeId, &Task> = tasks.into_iter().filter_map(|it| Some((it.node?, it))).collect();
     newest
         .into_iter()
-        .filter(|(_, task)| was_rejected_for(task, BIND_MISSING))
+        .filter(|(_, task)| was_rejected_for(task, ReasonCode::BindSourceMissing))
         .map(|(node, _)| node)
         .collect()
 }
@@ -387,24 +385,24 @@ pub(crate) fn is_large_enough(node: &Node, template: &TaskTemplate) -> bool {
 
 /// Why a node's new class or labels would disturb what runs there or end its freeze; `None`: they
 /// would not.
-pub fn disturbed(store: &Store, node: &Node, spec: &NodeSpec) -> Option<String> {
+pub fn disturbed(store: &Store, node: &Node, spec: &NodeSpec) -> Option<Message> {
     if spec.class != node.spec.class {
-        return Some("its class says whether it answers on published ports".to_owned());
+        return Some(message!(ClassChange));
     }
     let changed = Node { spec: spec.clone(), ..node.clone() };
     if let Some((freeze, _)) = store.freeze_of(node.id, store.time()).filter(|(of, _)| !of.covers(&changed)) {
-        return Some(format!("freeze {} would not cover it any more", freeze.spec.name));
+        return Some(message!(FreezeWouldEnd { freeze: freeze.spec.name }));
     }
     let mut tasks = store.tasks_on_node(node.id).filter(|task| task.is_active());
     tasks.find_map(|task| broken(store, task, node, &changed))
 }
 
 /// The constraint of a task that its node meets now and would not after a change.
-fn broken(store: &Store, task: &Task, node: &Node, changed: &Node) -> Option<String> {
+fn broken(store: &Store, task: &Task, node: &Node, changed: &Node) -> Option<Message> {
     let service = store.service(task.service)?;
     let mut constraints = enforce::constraints(store, service, task)?;
     let broken = constraints.find(|constraint| constraint.admits(node) && !constraint.admits(changed))?;
-    Some(format!("service {} needs {broken}", service.spec.name))
+    Some(message!(ServiceNeedsConstraint { service: service.spec.name, constraint: broken }))
 }
 
 /// The first of these services whose replicas, so many of each, would not all fit on a node, and
@@ -413,7 +411,7 @@ pub fn lacks<'s>(
     store: &'s Store,
     replicas: &[(ServiceId, u32)],
     node: NodeId,
-) -> Option<(&'s Service, String)> {
+) -> Option<(&'s Service, Message)> {
     let (mut nodes, mut batch, mut ids) = (without_standby(store), Batch::default(), (1..).map(TaskId));
     for (service, count) in replicas.iter().filter_map(|(id, count)| Some((store.service(*id)?, *count))) {
         let version = slots::next_version(store, service);
@@ -429,11 +427,14 @@ pub fn lacks<'s>(
 }
 
 /// What each other node lacks; `None` when there are too many to name them.
-fn missing(store: &Store, nodes: &mut Nodes, want: Want<'_>, drained: NodeId) -> Option<String> {
+fn missing(store: &Store, nodes: &mut Nodes, want: Want<'_>, drained: NodeId) -> Option<Message> {
     let others: Vec<NodeId> = store.nodes().map(|node| node.id).filter(|id| *id != drained).collect();
     if others.is_empty() {
-        return Some("there is no other node".to_owned());
+        return Some(message!(NoOtherNode));
     }
-    let lacks = |id: &NodeId| Some(format!("{}: {}", node_name(store, *id), lack(nodes, want, *id)?));
-    (others.len() <= NAMED_NODES).then(|| others.iter().filter_map(lacks).collect::<Vec<_>>().join(", "))
+    let lacks = |id: &NodeId| {
+        Some(message!(NodeLacks { node: node_name(store, *id), cause: lack(nodes, want, *id)? }))
+    };
+    (others.len() <= NAMED_NODES)
+        .then(|| message!(NodesLack { nodes: Vec::from_iter(others.iter().filter_map(lacks)) }))
 }

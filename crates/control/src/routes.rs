@@ -11,11 +11,13 @@ use std::{
 use model::{
     id::{NetworkId, NodeId, TaskId},
     item::ItemKind,
+    message,
     network::{Network, base_of},
     node::{Node, NodeClass, NodeState},
     route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
     service::{Service, Slot},
     stack::NAMESPACE,
+    status::Message,
     task::{DesiredState, Health, Task, TaskState},
     template::TaskFacts,
 };
@@ -159,17 +161,17 @@ fn with_version(store: &Store, port: &IngressPort) -> IngressPort {
 }
 
 /// Why a task takes no new connections and requests, in words; `None` when it does.
-pub fn out_of_rotation(store: &Store, task: &Task) -> Option<String> {
+pub fn out_of_rotation(store: &Store, task: &Task) -> Option<Message> {
     match task.desired {
         DesiredState::Running => {}
-        DesiredState::Standby => return Some("it stands by for a rollback".into()),
-        DesiredState::Stopped => return Some("it is being stopped".into()),
+        DesiredState::Standby => return Some(message!(EndpointStandby)),
+        DesiredState::Stopped => return Some(message!(EndpointStopping)),
     }
     let Some(node) = node_of(store, task) else {
-        return Some("it has no node".into());
+        return Some(message!(EndpointUnplaced));
     };
     if node.state == NodeState::Down {
-        return Some(format!("node {} is down", node.facts.hostname));
+        return Some(message!(TaskNodeDown { node: node.facts.hostname }));
     }
     // After a reboot it is dead. But its engine may only hang, so it stays unless another serves.
     let serves = |other: &Task| {
@@ -177,17 +179,17 @@ pub fn out_of_rotation(store: &Store, task: &Task) -> Option<String> {
             && out_of_rotation(store, other).is_none()
     };
     if !node.has_current_reports() && store.replicas_of_service(task.service).any(serves) {
-        return Some(format!("node {} is back without its container engine", node.facts.hostname));
+        return Some(message!(EndpointWithoutEngine { node: node.facts.hostname }));
     }
     if store.service(task.service).is_some_and(|service| failover::is_filling(store, service)) {
-        return Some("its data is still being read from a backup".into());
+        return Some(message!(EndpointRestoring));
     }
     match (task.observed.state, task.observed.health) {
         (TaskState::Running, Health::None | Health::Healthy) => None,
-        (TaskState::Running, Health::Starting) => Some("its checks have not succeeded yet".into()),
-        (TaskState::Running, Health::Unhealthy) => Some("it is unhealthy".into()),
-        (TaskState::Running, Health::Unready) => Some("it is not ready".into()),
-        (state, _) => Some(format!("it is {state}")),
+        (TaskState::Running, Health::Starting) => Some(message!(EndpointStarting)),
+        (TaskState::Running, Health::Unhealthy) => Some(message!(EndpointUnhealthy)),
+        (TaskState::Running, Health::Unready) => Some(message!(EndpointUnready)),
+        (state, _) => Some(message!(InState { state })),
     }
 }
 

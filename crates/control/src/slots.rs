@@ -8,6 +8,7 @@ use model::{
     service::{
         CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TaskTemplate, TemplateVersion,
     },
+    status::Message,
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
@@ -355,11 +356,11 @@ fn held_version(service: &Service, previous: Option<&Task>) -> TemplateVersion {
 
 /// What routers saw of a successor that was given up in a release which is done, while the replica
 /// before it is healthy. That one stays: routers judge nobody any more.
-pub(crate) fn fault_beside_old<'t>(store: &Store, service: &Service, task: &'t Task) -> Option<&'t str> {
+pub(crate) fn fault_beside_old<'t>(store: &Store, service: &Service, task: &'t Task) -> Option<&'t Message> {
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Done)?;
     let fault = task.fault_since(rollout.begun()).filter(|_| task.template == rollout.target)?;
     let serves = |old: &Task| old.is_active() && !store.is_current(old) && is_healthy(store, old);
-    store.tasks_of_slot(service.id, task.slot).any(serves).then_some(fault.message.as_str())
+    store.tasks_of_slot(service.id, task.slot).any(serves).then_some(&fault.message)
 }
 
 /// Whether the stored cursor stands in the middle of a rollout.

@@ -10,8 +10,10 @@
 use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::NodeId,
+    message,
     node::NodeState,
     service::{Rollout, Service, Slot, TaskTemplate},
+    status::Message,
     storage::{SlotData, Storage},
     task::{Task, TaskState},
     time::ClusterTime,
@@ -58,7 +60,7 @@ pub(crate) fn held(
         let mut hooks = store.tasks_of_slot(service.id, Slot::HOOK).filter(|_| slot != Slot::HOOK);
         let hook = hooks.find(|hook| holds_data(store, service, hook))?;
         let node = local_data::last_run(store, service, slot).and_then(|task| task.node);
-        let why = "waits for the pre-deploy hook, which writes to the same data".to_owned();
+        let why = message!(WaitsForHook);
         (service.spec.is_single_replica() || node == hook.node).then_some(Held { until: None, why })
     })
 }
@@ -85,30 +87,24 @@ fn lost_writer(store: &Store, service: &Service, (began, now): (ClusterTime, Clu
         let node = node_name(store, task.node?);
         if !lease::has_one(service, task) {
             let why = match is_on_lost_node(store, task) {
-                true => format!("{}. A service with --lease fails over by itself", waits_for(&node, storage)),
-                false => format!("waits until the container on node {node} has stopped writing to {storage}"),
+                true => message!(SharedWriterLost { cause: waits_for(&node, storage) }),
+                false => message!(WaitsForWriterStop { node, storage }),
             };
             return Some(Held { until: None, why });
         }
         // The lease of a replica already holds its own slot, but that of a hook does not.
         let until =
             lease::ends(store, service, task, began).filter(|at| task.slot == Slot::HOOK && *at > now)?;
-        Some(Held {
-            until: Some(until),
-            why: format!("waits until the hook's lease on node {node} has ended"),
-        })
+        Some(Held { until: Some(until), why: message!(WaitsForHookLease { node }) })
     })
 }
 
-fn waits_for(node: &str, storage: &str) -> String {
-    format!(
-        "waits for node {node}, whose container may still write to {storage}; if the node is off: orchctl node \
-         rm {node}"
-    )
+fn waits_for(node: &str, storage: &str) -> Message {
+    message!(WaitsForSharedWriter { node, storage })
 }
 
 /// Why a removed service keeps a task, and with it its name, although the task's node is down.
-pub(crate) fn delays_removal(store: &Store, service: &Service, task: &Task) -> Option<String> {
+pub(crate) fn delays_removal(store: &Store, service: &Service, task: &Task) -> Option<Message> {
     let node = store.node(task.node?).filter(|node| node.state == NodeState::Down)?;
     let is_sole_writer = service.spec.is_single_replica()
         && !service.spec.order().start_first
@@ -196,7 +192,7 @@ pub(crate) fn other_job(
     store: &Store,
     job: &Service,
     is_placed: impl Fn(&Service) -> bool,
-) -> Option<String> {
+) -> Option<Message> {
     let container = &job.job.as_ref().map(|_| &job.spec.template)?.container;
     exclusive_volumes(container).find_map(|volume| {
         let is_local = container.volumes().any(|name| name == volume);
@@ -208,6 +204,6 @@ pub(crate) fn other_job(
                 && (!is_local || share_a_node(store, &job.spec, &other.spec))
         };
         let other = store.services().find(writes)?;
-        Some(format!("waits for job {}, which writes to volume {volume}", other.spec.name))
+        Some(message!(WaitsForJob { job: other.spec.name, volume }))
     })
 }

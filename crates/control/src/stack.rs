@@ -9,9 +9,11 @@ use std::cell::OnceCell;
 use model::{
     command::Decision,
     identity::Identity,
+    message,
     release::{Release, ReleaseResult},
     service::{FailureAction, RolloutState, Service, ServiceSpec},
     stack::{Deployment, deployment},
+    status::Message,
     time::ClusterTime,
 };
 use store::Store;
@@ -56,13 +58,13 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     }
 }
 
-fn failure_of(failed: &Service) -> String {
-    format!("service \"{}\" of the same deployment failed", failed.spec.name)
+fn failure_of(failed: &Service) -> Message {
+    message!(DeploymentFailed { service: failed.spec.name })
 }
 
 /// Takes a service back, after those of its deployment that have got one of its ports: otherwise it
 /// would go back without that port, and nobody would have it in the end.
-pub(crate) fn roll_back(pass: &mut Pass<'_>, service: &Service, reason: String, failed: &Service) {
+pub(crate) fn roll_back(pass: &mut Pass<'_>, service: &Service, reason: Message, failed: &Service) {
     let mut all = vec![service];
     let is_taker = |other: &Service, all: &[&Service]| {
         let mut ports = all.iter().flat_map(|it| &it.previous).flat_map(|previous| &previous.ports);

@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 use model::{
     command::Decision,
     container::Protocol,
-    policy,
+    message, policy,
     service::{RolloutState, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
+    status::Message,
     task::{PendingReason, Task},
     time::ClusterTime,
 };
@@ -27,7 +28,7 @@ use crate::{
     routes::is_ingress,
     scheduler::{
         Want,
-        filter::{SHORT, candidates},
+        filter::{candidates, is_short},
         load::host_ports,
         refusal,
     },
@@ -66,7 +67,7 @@ pub(crate) fn look(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &S
             Err(reason) => pass.stop(task, reason),
             Ok(_) if is_wanted(pass, service, slot, tasks, task) => {
                 if let Some(waiting) = tasks.active.iter().find(|active| active.node.is_none()) {
-                    pass.stop(waiting, "the replica that stands by takes its place");
+                    pass.stop(waiting, message!(StandbyRecalled));
                     return true;
                 }
                 pass.act(service.id, slot);
@@ -99,21 +100,21 @@ fn is_wanted(pass: &Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
 }
 
 /// Until when a task may stand by, `None` while its successors are still coming; or why no longer.
-fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<ClusterTime>, String> {
-    let Some(rollout) = &service.rollout else { return Err("no release has followed it".into()) };
+fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<ClusterTime>, Message> {
+    let Some(rollout) = &service.rollout else { return Err(message!(StandbyWithoutRelease)) };
     if let Some(reason) = enforce::must_leave(pass.store, service, task) {
         return Err(reason);
     }
     if !is_healthy(pass.store, task) {
-        return Err("it stood by and is not healthy any more".into());
+        return Err(message!(StandbyUnhealthy));
     }
     if node_of(pass.store, task).is_some_and(|node| node.facts.engine_lost) {
-        return Err("it stood by, and may have ended with its node's engine".into());
+        return Err(message!(StandbyEngineLost));
     }
     // A rollback brings back the order too; only with `auto` can it recall one beside the other.
     let may_be_recalled = service.spec.update.order != UpdateOrder::StopFirst && pass.store.is_current(task);
     if !pass.store.starts_first(service) && !may_be_recalled {
-        return Err("its service stops a replica before it starts the next".into());
+        return Err(message!(StandbyStopFirst));
     }
     let contents = |version| service.template_of(version);
     // A release that changed only the placement may have left it as it was.
@@ -124,23 +125,23 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
         own.differs_in_placement_at_most(before) && (!skips || service.spec.keeps_standby_of(&own.container))
     });
     if !is_before && !pass.store.is_current(task) {
-        return Err("another release has come".into());
+        return Err(message!(Superseded));
     }
     if has_published_port(pass, service, task) {
-        return Err("its port is published on all nodes now".into());
+        return Err(message!(StandbyPortPublished));
     }
     if !has_memory(pass, task) {
-        return Err("its node has no memory to spare for it".into());
+        return Err(message!(StandbyNoMemory));
     }
     if !has_connections(pass, service, 0) {
-        return Err("its service has no connections to spare for it".into());
+        return Err(message!(StandbyNoConnections));
     }
     match rollout.state {
         RolloutState::Updating | RolloutState::AwaitingPromotion | RolloutState::RollingBack => Ok(None),
-        RolloutState::RolledBack => Err("the rollback is over".into()),
+        RolloutState::RolledBack => Err(message!(StandbyRolledBack)),
         RolloutState::Paused | RolloutState::Done => {
             let until = rollout.since + service.spec.update.standby_time();
-            if until > pass.now { Ok(Some(until)) } else { Err("no rollback has come in time".into()) }
+            if until > pass.now { Ok(Some(until)) } else { Err(message!(StandbyExpired)) }
         }
     }
 }
@@ -199,7 +200,7 @@ pub(crate) fn make_room(
     if pass.soft.standby.is_empty() {
         return;
     }
-    let is_short = reason.filters.iter().any(|count| count.filter.starts_with(SHORT));
+    let is_short = reason.filters.iter().any(|count| is_short(&count.filter));
     let (ports, has_maximum) = (host_ports(template), template.placement.max_per_node > 0);
     if !is_short && !has_maximum && ports.is_empty() {
         return;
@@ -273,7 +274,7 @@ pub(crate) fn end_those_in_the_way(pass: &mut Pass<'_>) {
         }
         pass.act(task.service, task.slot);
         // Whatever else this plan changes of its service.
-        let (expected, reason) = (task.generation, "another task needs its place".into());
+        let (expected, reason) = (task.generation, message!(StandbyInTheWay));
         pass.decisions.push(Decision::StopTask {
             id,
             expected,

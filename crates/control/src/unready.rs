@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use model::{
     container::ContainerSpec,
+    message,
     node::Availability,
     service::{Rollout, Service, Slot},
     task::{Health, Task, TaskState},
@@ -108,10 +109,7 @@ pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) -> bool {
             && !pass.has_acted(service.id, task.slot)
             && may_replace(pass, service, task, false)
         {
-            pass.stop(
-                task,
-                format!("it started before what it needs, and is not ready{}", words::with_cause(task)),
-            );
+            pass.stop(task, message!(StartedBeforeDependency).because(words::cause(task)));
         } else {
             is_passed_over = true;
         }
@@ -173,8 +171,8 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
     if due > pass.now {
         pass.wake(due, Key::Service(service.id));
     } else {
-        let cause = words::with_cause(chosen);
-        pass.stop(chosen, format!("not ready for {} s{cause}", pass.now.since(since(chosen)).as_secs()));
+        let seconds = pass.now.since(since(chosen)).as_secs();
+        pass.stop(chosen, message!(UnreadyTooLong { seconds }).because(words::cause(chosen)));
     }
     true
 }

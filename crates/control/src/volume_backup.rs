@@ -5,9 +5,11 @@ use std::time::Duration;
 use model::{
     freeze::Window,
     id::NodeId,
+    message,
     node::{Node, NodeClass, NodeState},
     request::Waiting,
     service::{FailoverTo, Service},
+    status::SubjectKind,
     task::TaskState,
     time::ClusterTime,
     volume::{Volume, copy_of},
@@ -88,21 +90,17 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
     }
     let name = &volume.spec.name;
     if let Some(why) = volume.spec.why_suspended() {
-        return Some(Waiting::new(format!("volume {name}"), why, since(volume)));
+        return Some(Waiting::new(SubjectKind::Volume.named(name), why, since(volume)));
     }
     if !backup_is_late(store, volume, store.time()) {
         return None;
     }
-    let last = if volume.spec.backed_up.is_some() {
-        "the last good backup is too old"
-    } else {
-        "it was never backed up"
-    };
+    let last = if volume.spec.backed_up.is_some() { message!(BackupTooOld) } else { message!(NeverBackedUp) };
     let why = match &*volume.spec.backup_problem {
-        "" => format!("{last}; see why: orchctl volume backup {name}"),
-        problem => format!("{last}; the last try: {problem}"),
+        "" => last.and(message!(SeeBackup { volume: name })),
+        problem => last.and(message!(BackupLastTry { detail: problem })),
     };
-    Some(Waiting::new(format!("volume {name}"), why, since(volume)))
+    Some(Waiting::new(SubjectKind::Volume.named(name), why, since(volume)))
 }
 
 /// A volume that was restored in part, or that its home has lost within the last day while a
@@ -110,7 +108,7 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
 pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     let name = &volume.spec.name;
     if let Some((why, load)) = volume.spec.why_partial().zip(volume.spec.load) {
-        return Some(Waiting::new(format!("volume {name}"), why, load.since));
+        return Some(Waiting::new(SubjectKind::Volume.named(name), why, load.since));
     }
     let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
     let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
@@ -121,27 +119,22 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
         Some(service) => format!("service {}", service.spec.name),
         None => format!("cron {}", cron?.spec.name),
     };
-    let mut way_back = match volume.spec.backed_up {
-        Some(_) => format!(
-            "; if that was not meant: orchctl volume restore {name} --confirm {name}{}",
-            volume.spec.hook_flag()
-        ),
-        None => String::new(),
-    };
+    let restore = volume
+        .spec
+        .backed_up
+        .map(|_| message!(RestoreIfUnintended { volume: name, flags: volume.spec.hook_flag() }));
+    let mut why = message!(DataRemoved { user }).and(restore);
     // It cannot follow an empty primary, and the cure for that would remove the only whole copy.
     let failover = service.and_then(|service| service.spec.failover.as_ref());
     if let Some(peer) = failover.filter(|it| it.to == FailoverTo::Secondary).map(|it| &it.peer) {
-        way_back += &format!("; its secondary {peer} may have all of the data: save that first");
+        why = why.and(message!(SecondaryMayHaveData { peer }));
     }
     let copy = copy_of(name);
     if let Some(node) = store.nodes().find(|node| node.facts.volumes.contains(&copy)) {
-        way_back += &format!(
-            "; what a move had copied of it is on node {}, in files/. of volume {copy}, which no container sees",
-            node.facts.hostname
-        );
+        why = why.and(message!(PartialCopyExists { node: node.facts.hostname, copy }));
     }
-    let why = format!("the data of {user} was removed from its node{way_back}");
-    Some(Waiting::new(format!("volume {name}"), why, since))
+
+    Some(Waiting::new(SubjectKind::Volume.named(name), why, since))
 }
 
 #[cfg(test)]

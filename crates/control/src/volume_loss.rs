@@ -6,7 +6,9 @@
 
 use model::{
     id::NodeId,
+    message,
     service::{FailoverTo, Service, Slot, TaskTemplate},
+    status::Message,
     task::Task,
     volume::VolumeSpec,
     volume_copy::{CopyState, confirm_command},
@@ -26,7 +28,7 @@ pub(crate) fn waits(
     service: &Service,
     template: &TaskTemplate,
     (slot, home): (Slot, &Home),
-) -> Option<String> {
+) -> Option<Message> {
     let target = match (home, slot) {
         // These wait already, and their home says why.
         (Home::Unclear { .. } | Home::Apart { .. }, _) => return None,
@@ -133,42 +135,36 @@ fn secondary_volume<'s>(store: &'s Store, service: &Service) -> Option<&'s str> 
     owned.map(|spec| spec.name.as_str()).find(|name| store.nodes_with_volume(name).next().is_some())
 }
 
-fn explain(store: &Store, service: &Service, volume: &str, loss: Loss, target: Option<NodeId>) -> String {
+fn explain(store: &Store, service: &Service, volume: &str, loss: Loss, target: Option<NodeId>) -> Message {
     let has_volume = |node: NodeId| store.nodes_with_volume(volume).any(|other| other == node);
-    let (fault, lost_on) = match loss {
-        Loss::Everywhere => ("had data, and no node has it".to_owned(), None),
-        Loss::External => match target {
-            Some(node) => {
-                (format!("is external, and does not exist on node {}", node_name(store, node)), None)
-            }
-            None => ("is external, and no node has a copy for this replica".to_owned(), None),
-        },
-        Loss::Copy(node) if store.node(node).is_none() => {
-            (format!("was on node {node}, which was removed"), None)
+    let (mut message, lost_on) = match (loss, target) {
+        (Loss::Everywhere, _) => (message!(VolumeGone { volume }), None),
+        (Loss::External, Some(node)) => {
+            (message!(ExternalVolumeMissing { volume, node: node_name(store, node) }), None)
         }
-        Loss::Copy(node) if has_volume(node) => (
-            format!("disappeared from node {} and may have been recreated", node_name(store, node)),
-            Some(node),
-        ),
-        Loss::Copy(node) => (format!("is missing on node {}", node_name(store, node)), Some(node)),
+        (Loss::External, None) => (message!(ExternalVolumeNowhere { volume }), None),
+        (Loss::Copy(node), _) if store.node(node).is_none() => {
+            (message!(VolumeNodeRemoved { volume, node }), None)
+        }
+        (Loss::Copy(node), _) if has_volume(node) => {
+            (message!(VolumeRecreated { volume, node: node_name(store, node) }), Some(node))
+        }
+        (Loss::Copy(node), _) => {
+            (message!(VolumeMissing { volume, node: node_name(store, node) }), Some(node))
+        }
     };
     let place = target.or(lost_on);
     let node = place.map_or_else(|| "NODE".to_owned(), |node| node_name(store, node));
-    let mut message = format!("volume {volume} {fault}");
     if let Some(secondary) = secondary_volume(store, service) {
-        message += &format!("; the secondary's volume {secondary} may have all the data");
-        if lost_on.is_some() {
-            message += &format!(": to fail over to it, stop the agent on node {node}");
-        }
+        let how = lost_on.map(|_| message!(StopAgentToFailOver { node }));
+        message = message.and(message!(SecondaryHasVolume { secondary }).because(how));
     }
     // A dump is restored after the fresh start, by the replica.
     let spec = failover::volume(store, volume).map(|known| &known.spec);
     if spec.is_some_and(|spec| spec.backed_up.is_some() && spec.hook_flag().is_empty()) {
-        message += &format!("; to restore a backup: orchctl volume restore {volume} --to {node}");
+        message = message.and(message!(RestoreBackup { volume, node }));
     }
-    let start = match place.is_some_and(has_volume) {
-        true => format!("to start with the copy on node {node}"),
-        false => "to start with an empty volume".to_owned(),
-    };
-    format!("{message}; {start}: {}", confirm_command(volume, &node))
+    let start =
+        if place.is_some_and(has_volume) { message!(CopyOnNode { node }) } else { message!(EmptyVolume) };
+    message.and(message!(ConfirmStart { start, command: confirm_command(volume, &node), volume, node }))
 }

@@ -2,8 +2,10 @@
 
 use model::{
     id::NodeId,
+    message,
     node::Node,
-    service::Slot,
+    service::{Service, Slot},
+    status::{Message, ObjectRef, SubjectKind},
     task::{Task, TaskState},
 };
 use store::Store;
@@ -30,15 +32,21 @@ pub(crate) fn times(count: u32) -> String {
     }
 }
 
-/// Why a task is in its state, to be put after the state; empty when nobody knows.
-pub fn with_cause(task: &Task) -> String {
-    let exit = task.observed.exit.as_ref();
-    let cause = match (&task.pending, task.observed.message.as_str(), exit) {
-        (Some(pending), "", _) => pending.message.clone(),
-        (None, "", Some(exit)) if task.observed.state != TaskState::Running => {
-            format!("exit code {}{}", exit.code, if exit.oom { ", out of memory" } else { "" })
-        }
-        (_, message, _) => message.to_owned(),
-    };
-    if cause.is_empty() { cause } else { format!(": {cause}") }
+/// Why a task is in its state; empty when nobody knows.
+pub fn cause(task: &Task) -> Message {
+    match (task.observed.message.some(), &task.pending, &task.observed.exit) {
+        (Some(message), ..) => message.clone(),
+        (None, Some(pending), _) => pending.message.clone(),
+        (None, None, Some(exit)) if task.observed.state != TaskState::Running => match exit.oom {
+            true => message!(ExitCodeOutOfMemory { code: exit.code }),
+            false => message!(ExitCode { code: exit.code }),
+        },
+        (None, None, _) => Message::NONE,
+    }
+}
+
+/// A service or job as the subject of a status.
+pub fn subject(service: &Service) -> ObjectRef {
+    let kind = if service.job.is_some() { SubjectKind::Job } else { SubjectKind::Service };
+    kind.named(&service.spec.name)
 }

@@ -11,9 +11,11 @@ use std::collections::BTreeMap;
 
 use model::{
     container::{Mount, MountSource},
+    message,
     node::Node,
     service::{Mode, Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
     stack::NAMESPACE,
+    status::Message,
     task::Task,
     validate::Problem,
 };
@@ -38,25 +40,16 @@ pub fn two_writers(
         let is_release = |old: &&Service| old.spec.template != new.template;
         let waits = old.filter(is_release).is_some_and(|old| has_replica_without_limit(store, old));
         if meets_itself(new) && (waits || !before(meets_itself)) {
-            let message = format!(
-                "two replicas on one node would write to volume {volume} at once; let each node have one (--replicas-max-per-node 1), \
-                 or add \"shared\" to the --mount if the program can do that"
-            );
+            let message = message!(ReplicasShareVolume { volume });
             problems.push(Problem { path: path.clone(), message });
         }
         if let Some((kind, name)) = other_writer(store, old, cron, new, volume, false) {
-            let message = format!(
-                "{kind} {name} writes to volume {volume} already; add \"ro\" to the --mount to read only, \"shared\" if both can write at \
-                 once, or use another volume"
-            );
+            let message = message!(VolumeHasWriter { kind, name, volume });
             problems.push(Problem { path, message });
         }
         let start_first = |spec: &ServiceSpec| spec.update.order == UpdateOrder::StartFirst;
         if start_first(new) && !before(start_first) {
-            let message = format!(
-                "start-first: the old and the new replica would write to volume {volume} at once; write auto or stop-first, or add \"shared\" to \
-                 the --mount"
-            );
+            let message = message!(StartFirstSharesVolume { volume });
             problems.push(Problem { path: "update.order".to_owned(), message });
         }
     }
@@ -121,7 +114,7 @@ pub fn writers_meeting_on(store: &Store, changed: &Node) -> Vec<Problem> {
                     && !share_a_node(store, spec, other)
             };
             if let Some((its_kind, other, _)) = there.iter().find(|it| it.1 != *name && meets(it.2)) {
-                let message = format!("{kind} {name} and {its_kind} {other} could both write to it there");
+                let message = message!(WritersMeet { kind, name, other_kind: its_kind, other });
                 problems.entry(format!("volume {volume}")).or_insert(message);
             }
         }
@@ -148,11 +141,10 @@ fn beyond_way_back(old: &Service, new: &ServiceSpec) -> Option<Problem> {
     let is_more =
         matches!((old.spec.mode, new.mode), (Mode::Replicated(old), Mode::Replicated(new)) if new > old);
     let previous = old.previous.as_ref().filter(|previous| is_more && !meets_itself(previous))?;
-    let message = format!(
-        "if release {} went back, two replicas on one node would write to volume {} at once; scale up when it is done",
-        rollout.target.0,
-        newly_shared(old, previous, new.mode)?
-    );
+    let message = message!(RollbackWouldShareVolume {
+        release: rollout.target.0,
+        volume: newly_shared(old, previous, new.mode)?
+    });
     Some(Problem { path: "mode".to_owned(), message })
 }
 
@@ -162,7 +154,7 @@ pub fn two_writers_on_return(
     store: &Store,
     service: &Service,
     to: Option<TemplateVersion>,
-) -> Option<String> {
+) -> Option<Message> {
     let (earlier, mode) = match to {
         Some(to) => (&service.release(to)?.spec, service.spec.mode),
         None => service.previous.as_ref().map(|previous| (previous, previous.mode))?,
@@ -170,16 +162,13 @@ pub fn two_writers_on_return(
     let is_undone = to.is_none() && service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
     // So many ran side by side before, as 0.2 allowed.
     let is_as_left = to.is_none() && service.release(service.template).is_some_and(|it| it.spec.mode == mode);
-    let shared = newly_shared(service, earlier, mode).filter(|_| !is_undone && !is_as_left).map(|volume| {
-        format!(
-            "with that release two replicas on one node would write to volume {volume} at once: scale the service to 1 \
-             first, or declare what is to come back with orchctl service update"
-        )
-    });
+    let shared = newly_shared(service, earlier, mode)
+        .filter(|_| !is_undone && !is_as_left)
+        .map(|volume| message!(ReleaseSharesVolume { volume }));
     let mut volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
     let taken = |volume| {
         let (kind, name) = other_writer(store, Some(service), None, earlier, volume, true)?;
-        Some(format!("that release writes to volume {volume}, which is {kind} {name}'s by now"))
+        Some(message!(ReleaseVolumeTaken { volume, kind, name }))
     };
     shared.or_else(|| volumes.find_map(taken))
 }
@@ -211,7 +200,7 @@ pub(crate) fn lacks_limit(
     service: &Service,
     template: &TaskTemplate,
     slot: Slot,
-) -> Option<String> {
+) -> Option<Message> {
     let volume = template.container.mounts.iter().find_map(Mount::exclusive_volume)?;
     let has_it = |it: &TaskTemplate| has_alone(it, volume);
     let may_meet = |it: &TaskTemplate| has_it(it) && it.placement.max_per_node != 1;
@@ -227,9 +216,7 @@ pub(crate) fn lacks_limit(
     let is_allowed_later = !may_meet(&service.spec.template) || since.any(|it| !may_meet(it));
     let waits = (is_further && !was_declared && may_meet(template) && is_allowed_later)
         && !store.tasks_of_slot(service.id, slot).any(had_it);
-    waits.then(|| {
-        format!("waits for a release with --replicas-max-per-node 1: two replicas on one node would write to volume {volume}")
-    })
+    waits.then(|| message!(WaitsForReplicaLimit { volume }))
 }
 
 /// Whether a replica of its present declaration waits because of [`lacks_limit`].

@@ -9,6 +9,7 @@ use control::Liveness;
 use model::{
     id::NodeId,
     node::{NodeClass, NodeSpec},
+    status::{Message, ReasonCode},
     time::Instant,
 };
 
@@ -24,7 +25,7 @@ fn at(millis: u64) -> Instant {
     Instant::from_millis(millis)
 }
 
-fn names(expired: Vec<(NodeId, String)>) -> Vec<NodeId> {
+fn names(expired: Vec<(NodeId, Message)>) -> Vec<NodeId> {
     expired.into_iter().map(|(id, _)| id).collect()
 }
 
@@ -50,7 +51,7 @@ fn a_beat_renews_and_a_closed_connection_alone_condemns_nobody() {
     assert!(liveness.expired(&world.store, at(1_999)).is_empty());
     let expired = liveness.expired(&world.store, at(2_000));
     assert_eq!(expired.len(), 1);
-    assert!(expired[0].1.contains("connection closed"), "{expired:?}");
+    assert!(expired[0].1.has(ReasonCode::ConnectionClosed), "{expired:?}");
 }
 
 #[test]

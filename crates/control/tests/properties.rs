@@ -576,7 +576,7 @@ fn a_problem_of_a_node_is_dated_from_its_own_beginning() {
     // The age of the problem in whole days, a day after the report.
     let mut report = |engine_ok, problems: &[&str]| {
         let node = world.store.node(id).expect("joined").clone();
-        let problems = problems.iter().map(|problem| (*problem).to_owned()).collect();
+        let problems = problems.iter().map(|problem| model::legacy::translate(problem)).collect();
         let facts = model::node::Facts { engine_ok, problems, ..node.facts };
         world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         world.advance(DAY);
@@ -680,7 +680,7 @@ fn skipped_replica_is_still_behind_when_its_successor_gets_another_reason_to_wai
     let skips = [Decide, Agents, Down(0), Image(0, "app:2"), Decide, Up(0), Decide, Decide];
     skips.iter().chain(&[Create(gpu), Decide, Decide]).for_each(|op| apply(&mut world, op));
     let message = &world.service(web).rollout.as_ref().expect("a rollout").message;
-    assert!(message.starts_with("1 skipped"), "{message}");
+    assert!(message.as_str().starts_with("1 skipped"), "{message}");
     heal(&mut world);
 }
 

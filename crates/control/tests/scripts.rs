@@ -1,5 +1,7 @@
 //! Clusters as text: each file of `scripts/` holds operations (lines that begin with `>`) and what they print.
 //!
+//! Messages are scrambled and printed as their reasons, so no decision may depend on words.
+//!
 //! `UPDATE=1 cargo test -p control --test scripts` writes the outputs anew; the diff is the review.
 
 mod common;
@@ -17,6 +19,7 @@ use model::{
     container::{Mount, MountSource, PortSpec},
     freeze::{FreezeSpec, Window},
     id::{NodeId, ServiceId, TaskId},
+    message,
     node::{Availability, NodeClass},
     policy::PolicySpec,
     route::{HttpPort, IngressPort},
@@ -25,6 +28,7 @@ use model::{
         ServiceSpec, Slot, TemplateVersion, UpdateOrder,
     },
     stack::{DEPLOYED, NAMESPACE},
+    status::scramble_messages,
     task::{DesiredState, Exit, Health, Task, TaskState},
     volume::{DataNote, MoveStep, VolumeFailover, VolumeMove, VolumeSpec},
 };
@@ -165,6 +169,7 @@ fn first_difference(expected: &str, actual: &str) -> String {
 }
 
 fn run(name: &str, script: &str) -> String {
+    scramble_messages(true);
     let mut world = World::new();
     let mut output = String::new();
     for (number, line) in script.lines().enumerate() {
@@ -187,7 +192,10 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         [word @ ("fetched" | "unfetchable")] => {
             let outcome = if *word == "fetched" { Ok(world.now) } else { Err("no such image".to_owned()) };
             for fetch in world.control.fetches().open(&world.store) {
-                world.control.fetches().settled(fetch, outcome.clone());
+                world
+                    .control
+                    .fetches()
+                    .settled(fetch, outcome.clone().map_err(|why| model::legacy::translate(&why)));
                 world.control.mark(&store::Change::Service(fetch.service));
             }
         }
@@ -240,7 +248,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         ["disk", name, state @ ("full" | "free")] => {
             let id = node(world, name);
             let node = world.store.node(id).expect(at).clone();
-            let full = (*state == "full").then(|| format!("{}engine is full", model::node::FULL_DISK));
+            let full = (*state == "full").then(|| message!(DiskFull { owner: "engine", detail: "is full" }));
             let facts = model::node::Facts { problems: full.into_iter().collect(), ..node.facts };
             world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         }
@@ -366,7 +374,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let mut spec = world.store.node(id).expect(at).spec.clone();
             spec.availability = Availability::Drain;
             for stuck in control::stuck(&world.store, id, &spec) {
-                writeln!(output, "  {}: {}", stuck.replica, stuck.why).expect("text");
+                writeln!(output, "  {}: {:?}", stuck.replica, stuck.why).expect("text");
             }
         }
         ["unlabel?", name, key] => {
@@ -374,7 +382,8 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let mut spec = old.spec.clone();
             spec.labels.remove(*key);
             let why = control::disturbed(&world.store, old, &spec);
-            writeln!(output, "  {}", why.as_deref().unwrap_or("accepted")).expect("text");
+            writeln!(output, "  {}", why.as_ref().map_or("accepted".to_owned(), |why| format!("{why:?}")))
+                .expect("text");
         }
         ["takeover"] => {
             for lost in control::failover::lost(&world.store) {
@@ -388,20 +397,22 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let mut spec = old.map_or_else(ServiceSpec::default, |old| (*old.spec).clone());
             options.iter().for_each(|option| set(&mut spec, option, at));
             for problem in control::two_writers(&world.store, old, None, &spec) {
-                writeln!(output, "  {problem}").expect("text");
+                writeln!(output, "  {}: {:?}", problem.path, problem.message).expect("text");
             }
         }
         ["writers-back", name, to @ ..] => {
             let to = to.first().map(|to| TemplateVersion(to.parse().expect(at)));
             let why = control::two_writers_on_return(&world.store, world.service(service(world, name)), to);
-            writeln!(output, "  {}", why.as_deref().unwrap_or("accepted")).expect("text");
+            writeln!(output, "  {}", why.as_ref().map_or("accepted".to_owned(), |why| format!("{why:?}")))
+                .expect("text");
         }
         ["excluded", name, option] => {
             let old = world.service(service(world, name));
             let mut spec = (*old.spec).clone();
             set(&mut spec, option, at);
             let why = control::excludes_home(&world.store, old, &spec);
-            writeln!(output, "  {}", why.as_deref().unwrap_or("accepted")).expect("text");
+            writeln!(output, "  {}", why.as_ref().map_or("accepted".to_owned(), |why| format!("{why:?}")))
+                .expect("text");
         }
         ["steer", name, step] => {
             let id = service(world, name);
@@ -419,7 +430,11 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             for release in &world.service(service(world, name)).releases {
                 let of = release.returns_to.map_or(String::new(), |of| format!(" (that of {})", of.0));
                 let image = &release.spec.template.container.image;
-                let (number, result, message) = (release.number.0, release.result, &release.message);
+                let (number, result, message) = (
+                    release.number.0,
+                    release.result,
+                    release.message.some().map(|it| format!("{it:?}")).unwrap_or_default(),
+                );
                 let job = if release.job.is_empty() { String::new() } else { format!(" by {}", release.job) };
                 let line = format!("  {number}{of} {image}{job}: {result} {message}");
                 writeln!(output, "{}", line.trim_end()).expect("text");
@@ -432,7 +447,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         ["fault", task, ..] => {
             let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
             let release = world.store.task(task).expect(at).template;
-            let message = "routers saw 31 of 60 requests fail".to_owned();
+            let message = message!(RequestsFailed { failures: 31, requests: 60, others: "" });
             tell(world.commit(Command::NoteFault { task, release, message }).0, output);
         }
         // What its agent has found at /data.
@@ -457,7 +472,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let message = line.split_once('"').expect(at).1.trim_end_matches('"').to_owned();
             world.report(task, |observed| {
                 observed.restarts += 1;
-                let exit = Exit { message, code: 1, oom: false };
+                let exit = Exit { message: model::legacy::translate(&message), code: 1, oom: false };
                 let attempt = |ran| model::task::Attempt { ran, exit: exit.clone(), ..Default::default() };
                 observed.attempts.extend(ran.map(attempt));
                 observed.exit = Some(Box::new(exit));
@@ -494,7 +509,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let service = world.service(service(world, name));
             let rollout = service.rollout.as_ref().expect(at);
             let message =
-                if rollout.message.is_empty() { String::new() } else { format!(": {}", rollout.message) };
+                if rollout.message.is_empty() { String::new() } else { format!(": {:?}", rollout.message) };
             writeln!(output, "  {:?} to template {}{message}", rollout.state, rollout.target.0)
                 .expect("text");
         }
@@ -504,12 +519,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 .and_then(|id| id.parse().ok())
                 .map_or_else(|| (*reference).to_owned(), |id| TaskId(id).to_string());
             for line in control::explain(&world.store, &reference) {
-                writeln!(output, "  {line}").expect("text");
+                writeln!(output, "  {line:?}").expect("text");
             }
         }
         ["waiting"] => {
             for waiting in control::waiting(&world.store) {
-                writeln!(output, "  {}: {}", waiting.what, waiting.why).expect("text");
+                writeln!(output, "  {}: {:?}", waiting.aspect.describe(&waiting.object), waiting.why)
+                    .expect("text");
             }
         }
         _ => panic!("{at}: no such operation: {line}"),
@@ -554,7 +570,7 @@ fn deploy(world: &mut World, name: &str, image: &str, options: &[&str], at: &str
 
 fn tell(outcome: Result<model::command::Answer, model::command::Rejection>, output: &mut String) {
     if let Err(rejection) = outcome {
-        writeln!(output, "  REFUSED: {rejection}").expect("text");
+        writeln!(output, "  REFUSED: {:?}", rejection.message()).expect("text");
     }
 }
 
@@ -715,7 +731,10 @@ fn report(world: &mut World, task: &str, state: &str, line: &str, at: &str) {
             "stopped" => (TaskState::Stopped, Health::None),
             _ => panic!("{at}: no such state: {state}"),
         };
-        observed.message = message.unwrap_or_default();
+        observed.message = match message.unwrap_or_default() {
+            detail if detail.contains("device information") => message!(DeviceUnavailable { detail }),
+            sentence => model::legacy::translate(&sentence),
+        };
     });
 }
 
@@ -756,7 +775,7 @@ fn text(world: &World, decision: &Decision) -> String {
             let beside = alongside.map(|id| format!(" beside {}", task(&id))).unwrap_or_default();
             let place = match (node, pending) {
                 (Some(node), _) => format!("on {}{}", host(node), with(devices)),
-                (None, Some(pending)) => format!("waits: {}", pending.message),
+                (None, Some(pending)) => format!("waits: {:?}", pending.message),
                 (None, None) => "waits".into(),
             };
             let slot = slot_text(world, *slot);
@@ -765,19 +784,19 @@ fn text(world: &World, decision: &Decision) -> String {
         Decision::AssignTask { id, node, devices, .. } => {
             format!("assign {} to {}{}", task(id), host(node), with(devices))
         }
-        Decision::ExplainPending { id, reason, .. } => format!("explain {}: {}", task(id), reason.message),
-        Decision::StopTask { id, reason, .. } => format!("stop {}: {reason}", task(id)),
+        Decision::ExplainPending { id, reason, .. } => format!("explain {}: {:?}", task(id), reason.message),
+        Decision::StopTask { id, reason, .. } => format!("stop {}: {reason:?}", task(id)),
         Decision::KeepSlots { service, vacant, .. } => {
             format!("keep slots of {} but {vacant:?}", name(service))
         }
         Decision::ParkTask { id, successor, .. } => format!("park {} beside {}", task(id), task(successor)),
         Decision::RecallTask { id, .. } => format!("recall {}", task(id)),
-        Decision::CancelMove { id, reason, .. } => format!("cancel the move of {}: {reason}", task(id)),
-        Decision::LoseTask { id, reason, .. } => format!("lose {}: {reason}", task(id)),
+        Decision::CancelMove { id, reason, .. } => format!("cancel the move of {}: {reason:?}", task(id)),
+        Decision::LoseTask { id, reason, .. } => format!("lose {}: {reason:?}", task(id)),
         Decision::ReapTask { id, .. } => format!("reap {}", task(id)),
         Decision::SetRollout { service, rollout, .. } => {
             let message =
-                if rollout.message.is_empty() { String::new() } else { format!(": {}", rollout.message) };
+                if rollout.message.is_empty() { String::new() } else { format!(": {:?}", rollout.message) };
             let going = matches!(rollout.state, RolloutState::Updating | RolloutState::RollingBack);
             let whole = rollout.deadline.filter(|_| going);
             let whole = whole.map_or(String::new(), |at| {
@@ -785,7 +804,7 @@ fn text(world: &World, decision: &Decision) -> String {
             });
             format!("rollout {}: {:?}{whole}{message}", name(service), rollout.state)
         }
-        Decision::RollBack { service, reason, .. } => format!("roll back {}: {reason}", name(service)),
+        Decision::RollBack { service, reason, .. } => format!("roll back {}: {reason:?}", name(service)),
         Decision::SetFormerHome { home, .. } => match home {
             Some(home) => {
                 format!("remember {:?} of {} on {}", home.directories, home.service, host(&home.node))

@@ -11,6 +11,7 @@ use model::{
     route::{HttpPort, IngressPort, PortTls},
     sealed::{KeyId, Sealed},
     service::{Mode, ServiceSpec},
+    status::{Message, ReasonCode},
 };
 
 /// A cluster with the secret `db`.
@@ -51,7 +52,7 @@ fn replicas_with_a_secret_are_placed_where_it_can_be_kept_and_wait_elsewhere_wit
     world.settle();
     let waiting = world.store.tasks_of_service(web).next().expect("a task").clone();
     let reason = waiting.pending.expect("it waits");
-    assert!(reason.message.contains("without memory for secrets"), "{}", reason.message);
+    assert!(reason.message.has(ReasonCode::NoMemoryForSecrets), "{}", reason.message);
     let newer = join(&mut world, "newer", true);
     world.settle();
     assert_eq!(world.healthy(web), 3);
@@ -64,7 +65,7 @@ fn a_service_is_told_of_its_own_certificates_only() {
     let mut world = world();
     let id = world.join(facts("a", 1_000, 1 << 30), NodeSpec::default());
     let node = world.store.node(id).expect("joined").clone();
-    let problems = ["the certificate db ended", "port 80 is taken"].map(str::to_owned).to_vec();
+    let problems = ["the certificate db ended", "port 80 is taken"].map(model::legacy::translate).to_vec();
     let facts = Facts { problems, ..node.facts };
     world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
     for (name, published, tls) in [("plain", 80, None), ("secured", 443, Some(PortTls::of_secret("db")))] {
@@ -73,13 +74,13 @@ fn a_service_is_told_of_its_own_certificates_only() {
         let http = Some(HttpPort { tls, ..HttpPort::default() });
         spec.ports = vec![IngressPort { published, target: 80, http, proxy_protocol: false }];
         world.create(spec);
-        let why = control::explain(&world.store, name).join("\n");
+        let why = Message::join(control::explain(&world.store, name)).to_string();
         assert!(why.contains("port 80 is taken"), "{why}");
         assert_eq!(why.contains("the certificate db"), name == "secured", "{why}");
     }
     let waiting = control::waiting(&world.store);
     let of = |text: &str| -> Vec<&str> {
-        waiting.iter().filter(|it| it.why.contains(text)).map(|it| &*it.what).collect()
+        waiting.iter().filter(|it| it.why.as_str().contains(text)).map(|it| &*it.what).collect()
     };
     assert_eq!((of("the certificate db"), of("port 80")), (vec!["service secured"], vec!["node a"]));
 }
@@ -112,7 +113,7 @@ fn a_failed_release_that_changes_only_a_secret_pauses_instead_of_rolling_back() 
     world.settle();
     let rollout = world.service(id).rollout.as_ref().expect("a rollout");
     assert_eq!(rollout.state, model::service::RolloutState::Paused);
-    assert!(rollout.message.ends_with("orchctl secret update"), "{}", rollout.message);
+    assert!(rollout.message.as_str().ends_with("orchctl secret update"), "{}", rollout.message);
 }
 
 #[test]

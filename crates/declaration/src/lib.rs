@@ -113,8 +113,7 @@ pub fn read(mut tree: Value) -> Result<Loaded, Vec<Problem>> {
     check_fields(&tree, &default, &default, &mut Vec::new(), &mut problems);
     problems.finish(())?;
     let has_restart_condition = tree.pointer("/template/restart/condition").is_some();
-    let spec = serde_json::from_value(tree)
-        .map_err(|error| vec![Problem { path: String::new(), message: error.to_string() }])?;
+    let spec = serde_json::from_value(tree).map_err(|error| vec![Problem::invalid("", error)])?;
     Ok(Loaded { spec, has_restart_condition })
 }
 

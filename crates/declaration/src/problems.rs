@@ -11,8 +11,8 @@ pub struct Problems(Vec<Problem>);
 
 impl Problems {
     /// Notes a problem.
-    pub fn add(&mut self, path: &str, message: impl Into<String>) {
-        self.0.push(Problem { path: path.into(), message: message.into() });
+    pub fn add(&mut self, path: &str, message: impl std::fmt::Display) {
+        self.0.push(Problem::invalid(path, message));
     }
 
     /// The value, or `None` and a problem more.

@@ -17,15 +17,15 @@ use model::{
     item::ItemKind,
     network::{NetworkSpec, base_of},
     node::{Availability, Node, NodeSpec, NodeState},
-    obstacle::ASK_AGAIN,
     reads,
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, NodeChange, Reply, Request, Response},
-    service::{Failover, Mode, ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec},
+    service::{Mode, ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec},
     share::{Resource, ResourceKind},
     validate::Problem,
 };
 
+use model::{message, status::Message};
 use planted::Bug;
 
 use crate::{
@@ -68,12 +68,10 @@ impl Manager {
         let full = self.space != SpaceState::Enough && !planted::is(Bug::FullDiskIgnored);
         if full && !matches!(request, Request::TransferLeader { .. }) {
             if self.leaves_full_disk() {
-                let message =
-                    "the leader's disk is nearly full, and another manager takes the lead: ask again";
+                let message = message!(LeaderLeavesFullDisk);
                 return self.refuse(&asked, ApiError::new(ErrorCode::Unavailable, message));
             }
-            let message = "the leader's disk is nearly full: changes are refused until there is room again, or until \
-                           another manager leads";
+            let message = message!(LeaderDiskFull);
             return self.refuse(&asked, ApiError::new(ErrorCode::Exhausted, message));
         }
         let allowed = self
@@ -112,7 +110,10 @@ impl Manager {
             Ok(Work::Backup(to)) => self.note_backup(&asked, to),
             Ok(Work::Exec(opening)) => self.note_exec(&asked, *opening),
             Ok(Work::Refuse(elsewhere, reason)) => {
-                self.refuse(&elsewhere, ApiError::new(ErrorCode::Unauthenticated, reason));
+                self.refuse(
+                    &elsewhere,
+                    ApiError::new(ErrorCode::Unauthenticated, message!(ConnectionRefused { detail: reason })),
+                );
                 Ok(())
             }
             Ok(Work::Answer(response)) => {
@@ -306,13 +307,13 @@ impl Manager {
             Request::RemoveMember(id) => return Ok(Work::RemoveMember(id)),
             Request::UpdateMember { address, version } => {
                 let Identity::Manager(id) = *identity else {
-                    return Err(ApiError::new(ErrorCode::Denied, "only a manager changes its own address"));
+                    return Err(ApiError::new(ErrorCode::Denied, message!(OnlyOwnAddress)));
                 };
                 Command::UpdateMember { id, address, version, key: None }
             }
             Request::ReplaceMember { address, csr } => {
                 let Identity::Manager(old) = *identity else {
-                    return Err(ApiError::new(ErrorCode::Denied, "only a manager asks for its own new id"));
+                    return Err(ApiError::new(ErrorCode::Denied, message!(OnlyOwnId)));
                 };
                 return self.may_replace_member(old).map(|known| {
                     Work::Issue(match known {
@@ -323,7 +324,7 @@ impl Manager {
             }
             Request::Join(_) | Request::Reenrol(_) if *identity == Identity::Anonymous => {
                 // The lead came here after the shell had looked, so that nobody verified the proof.
-                return Err(ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again"));
+                return Err(ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged)));
             }
             Request::Join(join) => {
                 self.check_joiner_version(&join)?;
@@ -366,7 +367,7 @@ impl Manager {
             Request::Backup(to) => return Ok(Work::Backup(to)),
             Request::NoteRefusal { who, source, reason } => {
                 let Identity::Manager(manager) = identity else {
-                    return Err(ApiError::new(ErrorCode::Internal, "only managers say who was refused"));
+                    return Err(ApiError::internal("only managers say who was refused"));
                 };
                 return Ok(Work::Refuse(Asked::at(handle, *manager, who, source), reason));
             }
@@ -381,13 +382,13 @@ impl Manager {
             Request::ChangeSession(change) => Command::ChangeSession(change),
             Request::RemoveLoginMethod(name) => Command::RemoveLoginMethod { name },
             Request::LogIn(_) => {
-                return Err(ApiError::new(ErrorCode::Internal, "a proof was taken for a change"));
+                return Err(ApiError::internal("a proof was taken for a change"));
             }
             Request::Preview(_) => {
-                return Err(ApiError::new(ErrorCode::Internal, "a preview was taken for a change"));
+                return Err(ApiError::internal("a preview was taken for a change"));
             }
             reads!() => {
-                return Err(ApiError::new(ErrorCode::Internal, "a read was taken for a change"));
+                return Err(ApiError::internal("a read was taken for a change"));
             }
         };
         Ok(Work::Propose(command))
@@ -408,7 +409,7 @@ impl Manager {
             Work::Propose(command) => {
                 self.admits(identity, &command).map(|()| command).map_err(ApiError::from)
             }
-            _ => Err(ApiError::new(ErrorCode::Internal, "a change that can be previewed has no command")),
+            _ => Err(ApiError::internal("a change that can be previewed has no command")),
         }
     }
 
@@ -417,22 +418,21 @@ impl Manager {
         let mut resolved = Vec::new();
         for (name, count) in scales {
             let service = self.store.resolve_service(name)?;
-            let mut wrong =
-                |message: &str| problems.push(Problem { path: name.clone(), message: message.into() });
+            let mut wrong = |message: Message| problems.push(Problem { path: name.clone(), message });
             if service.spec.mode == Mode::Global {
-                wrong("is global: it has one task per node and is not scaled");
+                wrong(message!(NotScalable));
             }
             let may_return = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
             let mut specs = service.previous.iter().filter(|_| may_return).chain([&service.spec]);
             if *count > 1 && specs.any(|spec| spec.failover.is_some()) {
-                wrong(Failover::NEEDS_ONE_REPLICA);
+                wrong(message!(FailoverNeedsOneReplica));
             }
             let scaled = ServiceSpec { mode: Mode::Replicated(*count), ..(*service.spec).clone() };
             for problem in control::two_writers(&self.store, Some(service), None, &scaled) {
-                wrong(&problem.message);
+                wrong(problem.message);
             }
             if resolved.iter().any(|(id, _)| *id == service.id) {
-                wrong("occurs twice, under two names");
+                wrong(message!(NamedTwice));
             }
             resolved.push((service.id, *count));
         }
@@ -451,7 +451,7 @@ impl Manager {
             (None, Some(other)) => ("a task", other),
             (None, None) => return Ok(()),
         };
-        let message = format!("is {what} of service \"{}\"; choose another name", other.spec.name);
+        let message = message!(NameIsId { what, service: other.spec.name });
         Err(vec![Problem { path: "name".into(), message }].into())
     }
 
@@ -462,11 +462,10 @@ impl Manager {
         let hosts =
             || self.store.cluster().into_iter().flat_map(|it| it.registries.iter()).map(|it| &it.spec.host);
         match hosts().find(|host| host.eq_ignore_ascii_case(&new.host)) {
-            Some(known) if hosts().all(|host| *host != new.host) => Err(vec![Problem {
-                path: "host".into(),
-                message: format!("it is declared as {known}: write that"),
-            }]
-            .into()),
+            Some(known) if hosts().all(|host| *host != new.host) => {
+                Err(vec![Problem { path: "host".into(), message: message!(RegistrySpelling { known }) }]
+                    .into())
+            }
             _ => Ok(()),
         }
     }
@@ -508,8 +507,7 @@ impl Manager {
         for volume in mounts.iter().filter_map(Mount::exclusive_volume) {
             let writes = |purpose: &Purpose| matches!(purpose, Purpose::Declare { volumes, .. } if volumes.iter().any(|other| other == volume));
             if self.proposals.any(writes) {
-                let message =
-                    format!("volume {volume} is being given to a service at this moment: ask again");
+                let message = message!(VolumeBeingClaimed { volume });
                 return Err(ApiError::new(ErrorCode::Unavailable, message));
             }
         }
@@ -562,11 +560,7 @@ impl Manager {
         if problems.is_empty() {
             return Ok(());
         }
-        let message = format!(
-            "node {} stays as it is: it would admit services that are kept apart; orchctl node update --force \
-             changes it all the same",
-            changed.facts.hostname
-        );
+        let message = message!(NodeChangeJoinsServices { node: changed.facts.hostname });
         Err(ApiError { problems, ..ApiError::new(ErrorCode::Conflict, message) })
     }
 
@@ -577,7 +571,7 @@ impl Manager {
         let is_of_node =
             |purpose: &Purpose| matches!(purpose, Purpose::Declare { subject: Some(Subject::Node(_)), .. });
         if self.proposals.any(is_of_node) && self.store.tasks_on_node(node.id).next().is_some() {
-            let message = format!("another node is being changed at this moment: {ASK_AGAIN}");
+            let message = message!(NodeChangeInProgress);
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         let stuck = control::stuck(&self.store, node.id, spec);
@@ -592,7 +586,7 @@ impl Manager {
                 ("keeps its labels", "orchctl node update --force changes them all the same")
             }
         };
-        let message = format!("node {} {refused}: {replicas} no other place; {force}", node.facts.hostname);
+        let message = message!(NoRoomElsewhere { node: node.facts.hostname, refused, replicas, force });
         let problem = |stuck: control::Stuck| Problem { path: stuck.replica, message: stuck.why };
         let problems = stuck.into_iter().map(problem).collect();
         Err(ApiError { problems, ..ApiError::new(ErrorCode::Conflict, message) })
@@ -633,8 +627,7 @@ impl Manager {
         if spec.default {
             let mut others = self.store.default_networks(&spec.labels).into_iter().map(|other| &other.spec);
             if let Some(other) = others.find(|other| other.labels == spec.labels && other.name != spec.name) {
-                let message =
-                    format!("network \"{}\" is the default one of these labels already", other.name);
+                let message = message!(DefaultNetworkTaken { network: other.name });
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }
         }
@@ -651,10 +644,7 @@ impl Manager {
                 let name = spec.name.clone();
                 return ApiError::from(Rejection::Exists { kind: "network".into(), name });
             }
-            let message = format!(
-                "all {} networks of the pool that begins at {} are taken; remove one, or enlarge the pool",
-                pool.networks, pool.base
-            );
+            let message = message!(PoolExhausted { networks: pool.networks, base: pool.base });
             ApiError::new(ErrorCode::Exhausted, message)
         })?;
         Ok(Command::CreateNetwork { id: NetworkId(self.next_id()), base, spec })
@@ -668,7 +658,7 @@ impl Manager {
         if let Some(cron) =
             self.store.crons().find(|cron| cron.spec.job.template.container.networks.contains(name))
         {
-            let message = format!("the jobs of cron \"{}\" are in network \"{name}\"", cron.spec.name);
+            let message = message!(NetworkUsedByCron { cron: cron.spec.name, name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         Ok(Command::RemoveNetwork { id: network.id })
@@ -686,7 +676,10 @@ impl Manager {
                 } else {
                     "is a job, whose names cannot be shared: choose other ones"
                 };
-                Err(ApiError::new(ErrorCode::Conflict, format!("service \"{}\" {why}", service.spec.name)))
+                Err(ApiError::new(
+                    ErrorCode::Conflict,
+                    message!(ServiceNameUnusable { service: service.spec.name, detail: why }),
+                ))
             }
             _ => Ok(()),
         }
@@ -723,7 +716,7 @@ pub(crate) fn keeps_options(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), 
             } else {
                 format!("give it another name, such as {name}-2: its files stay where they lie")
             };
-            let message = format!("nodes that have volume {name} would keep its former options; {advice}");
+            let message = message!(VolumeOptionsChanged { name, advice });
             let path = format!("template.container.mounts[{position}].source");
             return Err(vec![Problem { path, message }].into());
         }

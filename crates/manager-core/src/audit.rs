@@ -14,6 +14,7 @@ use model::{
     command::Command,
     id::{MemberId, RequestId, TokenId},
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, Request, Response},
     time::Instant,
 };
@@ -262,9 +263,9 @@ impl Manager {
 
     /// What waits is asked again of the next leader, which refuses and records it. Sums stay: this member may lead again.
     pub(crate) fn end_refusals(&mut self) {
-        let message = "the lead changed; ask again with the same request id";
+        let message = message!(LeaderChanged);
         for (_, Refused { handle, .. }) in std::mem::take(&mut self.refusals.waiting) {
-            self.reply(handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
+            self.reply(handle, Err(ApiError::new(ErrorCode::Unavailable, message.clone())));
         }
     }
 
@@ -296,7 +297,7 @@ impl Manager {
     /// The records after a number, as many as fit into one answer.
     pub(crate) fn audit_page(&self, after: u64) -> Result<Response, ApiError> {
         let Some((anchor, head)) = self.store.audit_ends() else {
-            let message = "nothing is recorded yet: the audit begins when all managers have been upgraded";
+            let message = message!(AuditNotBegun);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         };
         let mut room = MAX_PAGE;

@@ -8,9 +8,11 @@
 use model::{
     cluster::{Authority, Former},
     command::Command,
+    message,
     node::Node,
     request::{ApiError, AuthorityView, ErrorCode, FormerView, NodeBehind, Successor, Waiting},
     session::ManagerMessage,
+    status::SubjectKind,
 };
 
 use crate::{Action, Manager, session::State};
@@ -27,7 +29,7 @@ impl Manager {
     ) -> Result<Command, ApiError> {
         let Some(successor) = successor else {
             // The lead came here after the shell had looked.
-            return Err(ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again"));
+            return Err(ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged)));
         };
         let Successor { certificate, bridge, key } = *successor;
         let sealed = self.seal_authority(&certificate, &key)?;
@@ -44,17 +46,14 @@ impl Manager {
         let away = self.store.members().find(|member| !alive.contains(&member.id));
         // Of those that were issued none the state says so.
         if let Some(member) = away.filter(|_| self.store.members_behind().next().is_none()) {
-            let message = format!(
-                "manager {} is not heard, and may lack its new certificate: wait for it, or remove it (orchctl manager rm)",
-                member.name
-            );
+            let message = message!(ManagerNotHeard { name: member.name });
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         Ok(Command::FinishRotation { current, leave_behind })
     }
 
     pub(crate) fn authority_view(&self) -> Result<AuthorityView, ApiError> {
-        let none = || ApiError::new(ErrorCode::Unavailable, "there is no cluster yet");
+        let none = || ApiError::new(ErrorCode::Unavailable, message!(NotBootstrapped));
         let Authority { certificate, former, .. } = &self.store.cluster().ok_or_else(none)?.authority;
         let former_view = |former: &Former| FormerView {
             certificate: former.certificate.clone(),
@@ -85,12 +84,8 @@ impl Manager {
     pub(crate) fn rotation_waits(&self) -> Option<Waiting> {
         let former = self.store.cluster()?.authority.rotation()?;
         let (managers, nodes) = (self.store.members_behind().count(), self.store.nodes_behind().count());
-        let why = format!(
-            "what the former one issued counts still (managers to go: {managers}, nodes: {nodes}) until orchctl \
-             authority finish, which also ends the certificates of people and the deploy tokens of before; orchctl \
-             authority show"
-        );
-        Some(Waiting::new("authority".into(), why, former.replaced))
+        let why = message!(AuthorityRotationPending { managers, nodes });
+        Some(Waiting::new(SubjectKind::Cluster.named("authority"), why, former.replaced))
     }
 
     /// Tells the shell, and where this member leads the agents, what the authority is by now.

@@ -11,7 +11,9 @@ use model::{
     backup::{BackupCounts, BackupView, SealTo, short_key},
     command::Command,
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, Request, Waiting},
+    status::SubjectKind,
     time::Instant,
 };
 use seal::Keyring;
@@ -67,17 +69,16 @@ impl Manager {
     /// This manager lacks a data key, or nothing can be recorded yet.
     pub(crate) fn note_backup(&mut self, asked: &Asked, to: SealTo) -> Result<(), ApiError> {
         if self.store.audit_ends().is_none() {
-            let message = "backups are recorded, and the audit begins when all managers have been upgraded";
+            let message = message!(BackupNeedsAudit);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         // In a shared directory its files would displace the real cluster's.
         if self.store.is_rehearsal() {
-            let message = "this is a rehearsal, and a backup of it could not restore the real cluster";
+            let message = message!(BackupOfRehearsal);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         if self.missing_key_in_use().is_some() {
-            let message =
-                "the leader has not got all data keys yet, and without them a backup opens no secret";
+            let message = message!(BackupLacksKeys);
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         let sealed = match &to {
@@ -170,7 +171,7 @@ impl Manager {
             false => (lacks.to_owned(), self.scheduled_elsewhere()?),
         };
         let since = self.time_before(self.now.mono.since(since));
-        let why = format!("manager {} {problem}", self.config.name);
-        Some(Waiting::new("backup".into(), why, since))
+        let why = message!(ManagerBackupProblem { name: self.config.name, problem });
+        Some(Waiting::new(SubjectKind::Cluster.named("backup"), why, since))
     }
 }

@@ -141,7 +141,9 @@ impl Manager {
     fn order(&mut self, mut certificate: Certificate, authority: acme::AcmeSpec) {
         // Authorities issue the same certificate only a few times a week.
         let room = self.store.room_for_value(ItemKind::Secret, &certificate.secret, USUAL_SIZE);
-        let key = room.and_then(|()| authority.key.as_ref().map(|name| self.secret(name)).transpose());
+        let key = room
+            .map_err(|why| why.to_string())
+            .and_then(|()| authority.key.as_ref().map(|name| self.secret(name)).transpose());
         let key = key.map_err(|why| certificate.problem = why).ok();
         self.note(certificate.clone(), None);
         let Some(key) = key else { return };
@@ -229,7 +231,7 @@ impl Manager {
 
     fn next_version(&mut self, secret: &str, value: &Clear) -> Result<model::item::NewVersion, String> {
         let number = self.store.item(ItemKind::Secret, secret).map_or(0, |item| item.newest().number) + 1;
-        self.sealed_version(&own(secret), number, value).map_err(|error| error.message)
+        self.sealed_version(&own(secret), number, value).map_err(|error| error.to_string())
     }
 
     /// Without it the next order would open another one.

@@ -8,7 +8,9 @@ use model::{
     container::Mount,
     cron::{Cron, CronSpec, Overlap},
     id::{CronId, ServiceId},
+    message,
     request::{ApiError, ErrorCode},
+    status::Message,
     time::ClusterTime,
     validate::Problem,
 };
@@ -44,7 +46,7 @@ impl Manager {
         if cron.spec.overlap == Overlap::Forbid
             && let Some(run) = self.store.run_of_former_cron(cron)
         {
-            let message = format!("an earlier run of cron \"{name}\" goes on: job \"{}\"", run.spec.name);
+            let message = message!(CronRunActive { name, job: run.spec.name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let id = cron.id;
@@ -61,11 +63,11 @@ impl Manager {
     /// Its schedule or its zone means nothing, or no time at all.
     fn next_time(&self, spec: &CronSpec) -> Result<Option<ClusterTime>, ApiError> {
         let problem =
-            |path: &str, message: String| ApiError::from(vec![Problem { path: path.into(), message }]);
-        let schedule =
-            Schedule::parse(&spec.schedule, &spec.zone).map_err(|(path, wrong)| problem(path, wrong))?;
+            |path: &str, message: Message| ApiError::from(vec![Problem { path: path.into(), message }]);
+        let schedule = Schedule::parse(&spec.schedule, &spec.zone)
+            .map_err(|(path, detail)| problem(path, message!(InvalidValue { detail })))?;
         let Some(next) = schedule.next(self.stamps.peek(self.now)) else {
-            let message = format!("\"{}\" never comes", spec.schedule);
+            let message = message!(ScheduleNeverDue { schedule: spec.schedule });
             return Err(problem("schedule", message));
         };
         Ok((!spec.suspended).then_some(next))
@@ -81,9 +83,6 @@ fn runs_have_one_writer(old: Option<&Cron>, new: &CronSpec) -> Result<(), ApiErr
     }
     let is_new = |volume: &&str| old.is_none_or(|old| volumes(&old.spec).all(|other| other != *volume));
     let Some(volume) = volumes(new).find(is_new) else { return Ok(()) };
-    let message = format!(
-        "two runs would write to volume {volume} at once; write forbid, or add \"shared\" to the --mount if \
-         the program can do that"
-    );
+    let message = message!(RunsShareVolume { volume });
     Err(vec![Problem { path: "overlap".to_owned(), message }].into())
 }

@@ -14,6 +14,7 @@ use model::{
     hook::Hook,
     id::DeployTokenId,
     identity::Identity,
+    message,
     placement::Placement,
     registry::{HUB, ImageName, tells_registry},
     release::{Release, ReleaseResult},
@@ -144,7 +145,7 @@ impl Manager {
     pub(crate) fn authorize_deployer(&self, identity: &Identity, request: &Request) -> Result<(), ApiError> {
         self.store.welcome_at(identity, self.stamps.peek(self.now))?;
         let Identity::Deployer { id, .. } = identity else {
-            return Err(ApiError::new(ErrorCode::Denied, format!("{identity} is no deployer")));
+            return Err(ApiError::new(ErrorCode::Denied, message!(NotADeployer { identity })));
         };
         let Some(token) = self.store.deploy_token(*id).filter(|_| !planted::is(Bug::DeployerUnbounded))
         else {
@@ -152,7 +153,7 @@ impl Manager {
             return Ok(());
         };
         if self.end_by_rotation(token).is_some() {
-            let message = format!("deploy token \"{}\" has ended with the former authority", token.spec.name);
+            let message = message!(DeployTokenOfFormerAuthority { name: token.spec.name });
             return Err(ApiError::new(ErrorCode::Unauthenticated, message));
         }
         let refuse = |why: String| Err(denied(token, &why));
@@ -280,7 +281,7 @@ impl Manager {
                 "its registry is not declared (registry set), so nobody knows what the tag means",
             ),
         };
-        Err(ApiError::new(code, format!("{image}: {why}, or name the image by its digest")))
+        Err(ApiError::new(code, message!(TagNotAllowed { image, detail: why })))
     }
 
     /// The service whose events a watcher sees; `None`: all.
@@ -325,10 +326,7 @@ fn verb(token: &DeployToken, wanted: DeployVerb) -> Result<(), ApiError> {
 
 fn denied(token: &DeployToken, why: &str) -> ApiError {
     let grant = &token.spec;
-    let message = format!(
-        "{} is refused: {why}. It allows {grant}; for more ask an administrator of the cluster",
-        token.title()
-    );
+    let message = message!(DeployTokenRefused { token: token.title(), detail: why, grant });
     ApiError::new(ErrorCode::Denied, message)
 }
 

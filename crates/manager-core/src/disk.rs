@@ -17,7 +17,13 @@ use std::{
 };
 
 use consensus::Role;
-use model::{id::MemberId, request::Waiting, time::Instant};
+use model::{
+    id::MemberId,
+    message,
+    request::Waiting,
+    status::{Message, SubjectKind},
+    time::Instant,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{Action, Manager, Persist, SpaceState};
@@ -328,9 +334,9 @@ impl Manager {
     }
 
     /// Why nothing is decided, for `why`, if that is for want of room.
-    pub(crate) fn stalled(&self) -> Option<String> {
+    pub(crate) fn stalled(&self) -> Option<Message> {
         let stalls = self.space == SpaceState::Exhausted && self.node.leader() == Some(self.config.member);
-        stalls.then(|| format!("the leader's disk is full: {STALLED}"))
+        stalls.then(|| message!(ClusterStalled))
     }
 
     fn disk_trouble_of(&self, id: MemberId) -> Option<(DiskTrouble, Instant)> {
@@ -368,15 +374,15 @@ impl Manager {
                 (true, DiskTrouble::Full) => "changes are refused, and no other manager can take the lead",
                 (true, _) => "changes wait for it, and no other manager can take the lead",
             };
-            let why = format!("{}: {effect}", trouble.words());
-            let what = format!("manager {}", member.name);
+            let why = message!(ManagerDiskTrouble { trouble: trouble.words(), effect });
+            let what = SubjectKind::Manager.named(&member.name);
             let stops_changes = match trouble {
                 DiskTrouble::Hangs => leads(member.id) || is_stopped,
                 // A follower goes on storing in its reserve.
                 DiskTrouble::Full => leads(member.id),
                 DiskTrouble::Slow => false,
             };
-            Some(Waiting { what, why, since: self.time_before(now.since(since)), stops_changes })
+            Some(Waiting { stops_changes, ..Waiting::new(what, why, self.time_before(now.since(since))) })
         };
         self.store.members().filter_map(waiting).collect()
     }

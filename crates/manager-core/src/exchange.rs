@@ -9,6 +9,7 @@ use model::{
     binding::{Exchange, ExchangeRequest, MAX_SESSION, choose},
     command::Command,
     id::{DeployTokenId, NodeId},
+    message,
     request::{ApiError, ErrorCode},
     time::ClusterTime,
 };
@@ -45,13 +46,12 @@ impl Manager {
         let ExchangeRequest { binding: named, digest, proof, .. } = exchange;
         let Some(proof) = proof else {
             // The lead came here after the shell had looked.
-            return Err(ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again"));
+            return Err(ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged)));
         };
         let bindings = self.store.bindings();
         let chosen = choose(bindings, &proof.issuer, named.as_deref(), &proof.claims);
         let chosen = chosen.map_err(|why| {
-            let message =
-                format!("the ID token is the issuer's, and is refused: {why}; ask an administrator");
+            let message = message!(IdTokenRefused { detail: why });
             ApiError::new(ErrorCode::Denied, message)
         })?;
         let (binding, expected) = (chosen.spec.name.clone(), chosen.generation);

@@ -13,9 +13,11 @@ use model::{
     exec::{Exec, Program, Work},
     id::{NodeId, TaskId},
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace, Request, Response},
     service::{Mode, Service, ServiceSpec},
     session::ManagerMessage,
+    status::Message,
     task::{Task, TaskState},
     volume::DataTask,
 };
@@ -58,7 +60,7 @@ impl Execs {
     pub(crate) fn not_restoring(&self, volume: &str) -> Result<(), ApiError> {
         let restores = |running: &&Running| running.restores.as_deref() == Some(volume);
         let Some(Running { whose, .. }) = self.0.values().find(restores) else { return Ok(()) };
-        Err(ApiError::new(ErrorCode::Conflict, format!("volume {volume} is being restored by {whose}")))
+        Err(ApiError::new(ErrorCode::Conflict, message!(VolumeBeingRestored { volume, whose })))
     }
 
     /// # Errors
@@ -120,11 +122,11 @@ impl Manager {
     ) -> Result<Opening, ApiError> {
         let own = holder(identity);
         if self.execs.0.values().filter(|running| running.whose == own).count() >= MAX_OF_ONE {
-            let message = format!("{own} runs {MAX_OF_ONE} commands already, the most there may be at once");
+            let message = message!(TooManyCommands { own, max: MAX_OF_ONE });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         if self.store.audit_ends().is_none() {
-            let message = "commands are recorded, and the audit begins when all managers have been upgraded";
+            let message = message!(ExecNeedsAudit);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         if matches!(exec.work, Work::Data(_)) {
@@ -171,7 +173,7 @@ impl Manager {
         let node = self.store.resolve_node(node)?;
         let (on, label) = (node.id, node.facts.hostname.clone());
         if self.agent_of(Some(on)).is_none() {
-            return Err(self.not_connected(Some(on), format!("node \"{label}\" is not connected")));
+            return Err(self.not_connected(Some(on), message!(NodeNotConnected { node: label })));
         }
         if exec.despite_freeze.is_none() {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
@@ -203,8 +205,7 @@ impl Manager {
         };
         // What is copied there, or typed, would reach somebody else.
         if let Some(task) = self.store.resolve_task(of).ok().filter(|_| of.contains('.')) {
-            let message =
-                format!("\"{of}\" is service {} and task {} of another: write the id", service.id, task.id);
+            let message = message!(ServiceOrTaskAmbiguous { of, service: service.id, task: task.id });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         // One that stands by is of the release before: only its id means it.
@@ -223,7 +224,7 @@ impl Manager {
             )
         };
         let Some(task) = wanted.min_by_key(unfit) else {
-            let message = format!("service \"{of}\" has no task on any node: orchctl why {of}");
+            let message = message!(NoTaskOnNode { service: of });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         };
         self.can_run_in(task, work).map(|()| (task, true))
@@ -240,34 +241,29 @@ impl Manager {
         let has_previous = task.desired.has_container() && !task.observed.attempts.is_empty();
         if work.is_in_previous() {
             if !has_previous {
-                return conflict(format!(
-                    "task {label} has no container that has ended: orchctl ps {service}"
-                ));
+                return conflict(message!(NoEndedContainer { label, service }));
             }
             let template = self.store.service(task.service).and_then(|it| it.template_of(task.template));
             // The engine reads no container that it cannot mount.
             if task.observed.state.is_terminal()
                 && template.is_some_and(|it| it.container.files().next().is_some())
             {
-                return conflict(format!(
-                    "task {label} has ended for good, and without its secrets and configs, which are wiped, the engine \
-                     cannot read its container"
-                ));
+                return conflict(message!(SecretsWiped { label }));
             }
         } else if task.observed.state != TaskState::Running || !task.desired.has_container() {
             let state = match task.observed.state {
                 TaskState::Running => "being stopped".to_owned(),
                 state => format!("{state} since {since} s"),
             };
-            let cause = control::with_cause(task);
+            let cause = control::cause(task);
             let hint = match work {
                 Work::Read { .. } if has_previous => "; --previous copies from its container that ended last",
                 _ => "",
             };
-            return conflict(format!("task {label} does not run: it is {state}{cause}{hint}"));
+            return conflict(message!(TaskNotRunning { label, state, cause, hint }));
         }
         if self.agent_of(task.node).is_none() {
-            let message = format!("task {label} cannot be reached: node \"{node}\" is not connected");
+            let message = message!(TaskUnreachable { label, node });
             return Err(self.not_connected(task.node, message));
         }
         Ok(())
@@ -299,16 +295,13 @@ impl Manager {
         let late = nodes.clone().filter(|node| self.is_reconnecting(Some(*node))).count();
         let is_early = self.lead.as_ref().is_some_and(|lead| self.now.mono < lead.began + LAST_NODE_CONNECTS);
         if late > 0 && (is_early || late == nodes.count()) {
-            return Err(ApiError::new(
-                ErrorCode::Unavailable,
-                "nodes are not connected to the new leader yet",
-            ));
+            return Err(ApiError::new(ErrorCode::Unavailable, message!(NodesNotReconnected)));
         }
         Ok(())
     }
 
     /// The refusal of work on a node that is not connected. Clients ask again while it reconnects.
-    pub(crate) fn not_connected(&self, node: Option<NodeId>, message: String) -> ApiError {
+    pub(crate) fn not_connected(&self, node: Option<NodeId>, message: Message) -> ApiError {
         let is_coming = node.is_some_and(|node| self.is_coming(node));
         ApiError::new(if is_coming { ErrorCode::Unavailable } else { ErrorCode::Conflict }, message)
     }
@@ -328,7 +321,7 @@ impl Manager {
         let ends = |it: &Running| it.backs_up.is_some() || (it.restores.is_some() && !it.has_hook);
         let running = self.execs.0.iter().filter(|(_, running)| ends(running));
         for handle in running.map(|(handle, _)| *handle).collect::<Vec<_>>() {
-            let message = "the lead of the managers changed; begin it again";
+            let message = message!(ExecLeaderChanged);
             self.end_stream(handle, ApiError::new(ErrorCode::Unavailable, message));
         }
     }
@@ -372,7 +365,7 @@ impl Manager {
         let agent = self.agent_of(Some(place.on)).map(|(connection, _)| connection);
         let connection = self.authorize(&identity, &request).and_then(|()| {
             data.iter().try_for_each(|task| self.has_volume_to_itself(&place.label, task, place.on))?;
-            let message = format!("node \"{}\" has just lost its connection", place.node);
+            let message = message!(NodeJustDisconnected { node: place.node });
             agent.ok_or_else(|| ApiError::new(ErrorCode::Conflict, message))
         });
         let connection = match connection {

@@ -10,8 +10,10 @@ use model::{
     container::ContainerSpec,
     hash::Fnv,
     id::{NodeId, TaskId},
+    message,
     registry::names_contents,
     session::{FetchWish, ManagerMessage},
+    status::Message,
 };
 use store::Store;
 
@@ -96,7 +98,7 @@ impl Manager {
         Some(FetchWish { fetch: name, service: fetch.service, image, pull, pin, ids, registry, binds })
     }
 
-    pub(crate) fn on_fetched(&mut self, node: NodeId, fetch: TaskId, outcome: Result<(), String>) {
+    pub(crate) fn on_fetched(&mut self, node: NodeId, fetch: TaskId, outcome: Result<(), Message>) {
         let Some(lead) = &self.lead else { return };
         let told = lead.fetches.nodes.get(&node).and_then(|(_, fetches)| fetches.get(&fetch).copied());
         if let Some(fetch) = told {
@@ -110,12 +112,12 @@ impl Manager {
         let told = lead.fetches.nodes.get(&node).and_then(|(_, fetches)| fetches.get(&fetch).copied());
         if let Some(fetch) = told {
             lead.volume_moves.fetch_delayed(&fetch, &why);
-            lead.control.fetches().delayed(fetch, why);
+            lead.control.fetches().delayed(fetch, message!(FetchError { detail: why }));
             lead.look_at(fetch.service);
         }
     }
 
-    fn fetch_settled(&mut self, fetch: Fetch, outcome: Result<(), String>) {
+    fn fetch_settled(&mut self, fetch: Fetch, outcome: Result<(), Message>) {
         let now = self.stamps.peek(self.now);
         if let Some(lead) = &mut self.lead {
             lead.volume_moves.fetched(&fetch, &outcome, self.now.mono);

@@ -9,6 +9,7 @@ use model::{
     exec::Work,
     id::ServiceId,
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, Request},
     time::Instant,
 };
@@ -80,7 +81,7 @@ impl Manager {
         let refusal = |(handle, (identity, request, service)): (&u64, &Held)| {
             // The right to the logs of another service says nothing of these.
             if self.logs_of(request).is_some_and(|meant| Some(meant) != *service) {
-                let message = "what was named means another service by now; ask again";
+                let message = message!(NameMeansOther);
                 return Some((*handle, ApiError::new(ErrorCode::Conflict, message)));
             }
             let allowed = self.authorize(identity, request).and_then(|()| match request {
@@ -103,7 +104,7 @@ impl Manager {
         let by_token = |identity: &Identity| matches!(identity, Identity::Deployer { .. });
         let open = self.held.open.iter().filter(|(_, (identity, ..))| by_token(identity));
         for handle in open.map(|(handle, _)| *handle).collect::<Vec<_>>() {
-            let message = "the lead changed; ask the next leader";
+            let message = message!(StreamLeaderChanged);
             self.end_stream(handle, ApiError::new(ErrorCode::Unavailable, message));
         }
     }

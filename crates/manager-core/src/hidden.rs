@@ -16,6 +16,7 @@ use model::{
     release::Release,
     request::{ItemView, Response, ServiceView},
     service::{Service, ServiceSpec, TaskTemplate},
+    status::Message,
     validate::DOCKER_LABEL,
 };
 use store::Store;
@@ -70,7 +71,7 @@ pub(crate) fn shown_to(store: &Store, identity: &Identity, mut response: Respons
 }
 
 /// Why something is as it is, as an identity may read it.
-pub(crate) fn explained_to(store: &Store, identity: &Identity, of: &str, sentences: &mut Vec<String>) {
+pub(crate) fn explained_to(store: &Store, identity: &Identity, of: &str, sentences: &mut Vec<Message>) {
     let roles = roles(store, identity).unwrap_or_default();
     if let Some(redactor) = Redactor::of(&Person { store, identity, roles: &roles }) {
         redactor.explanation(of, sentences);

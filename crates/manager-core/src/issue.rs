@@ -11,6 +11,7 @@ use model::{
     command::{Answer, Command},
     id::{MemberId, NodeId, RequestId, TokenId, UserId},
     identity::{Identity, JoinRole},
+    message,
     node::Facts,
     request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest, Reply, Response},
 };
@@ -138,7 +139,7 @@ pub(crate) struct Issuing {
 impl Manager {
     pub(crate) fn queue_issue(&mut self, issue: Issue) -> Result<(), ApiError> {
         if self.issuing.waiting.len() >= MAX_WAITING {
-            let message = format!("{MAX_WAITING} machines are waiting for their certificates already; retry");
+            let message = message!(TooManyCertificateRequests { max: MAX_WAITING });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         self.issuing.waiting.push_back(issue);
@@ -161,7 +162,7 @@ impl Manager {
         request: ReenrolRequest,
     ) -> Result<Issue, ApiError> {
         let Identity::Node(id) = *identity else {
-            let message = format!("{identity} cannot re-enrol: that is for nodes");
+            let message = message!(ReenrolNotNode { identity });
             return Err(ApiError::new(ErrorCode::Denied, message));
         };
         let ReenrolRequest { csr, serial, key, own, .. } = request;
@@ -172,11 +173,8 @@ impl Manager {
             None => Some(serial).filter(|serial| own && node.is_proven_by(*serial)),
         };
         let Some(proven) = proven else {
-            let message = format!(
-                "certificate {serial} proves nothing any more: node {} has had certificate {} since, over another key. If that one is lost, remove \
-                 the node (orchctl node rm) and join it with a fresh token",
-                node.facts.hostname, node.certificate
-            );
+            let message =
+                message!(ProofOutdated { serial, node: node.facts.hostname, current: node.certificate });
             return Err(ApiError::new(ErrorCode::Denied, message));
         };
         let subject = Subject::Returned { node: id, proven };
@@ -278,11 +276,11 @@ impl Manager {
                 self.store.user(id).map(User::identity).expect("looked at just now")
             }
             (Subject::Proven(_), _) => {
-                let message = "the login ended as soon as it began: log in again";
+                let message = message!(LoginEndedAtOnce);
                 return self.reply(handle, Err(ApiError::new(ErrorCode::Conflict, message)));
             }
             (Subject::NewNode { .. } | Subject::NewMember { .. } | Subject::Replacement { .. }, _) => {
-                let message = "the request id was used for another request before; choose a new one";
+                let message = message!(RequestIdReused);
                 return self.reply(handle, Err(ApiError::new(ErrorCode::Conflict, message)));
             }
         };
@@ -319,9 +317,7 @@ impl Manager {
         let Some(Signing { handle, identity }) = self.issuing.signing.remove(&job) else { return };
         let Some(cluster) = self.store.cluster() else { return };
         let result = match certificate {
-            Err(why) => {
-                Err(ApiError::new(ErrorCode::Invalid, format!("the certificate was not signed: {why}")))
-            }
+            Err(why) => Err(ApiError::new(ErrorCode::Invalid, message!(SigningFailed { detail: why }))),
             Ok(certificate) => {
                 let (node, member) = match identity {
                     Identity::Node(id) => (Some(id), None),
@@ -352,9 +348,9 @@ impl Manager {
     /// The lead ended: what waits goes to the next leader. What is being signed is applied, and goes on.
     pub(crate) fn end_issuing(&mut self) {
         self.issuing.proposed = false;
-        let message = "the lead changed; ask again with the same request id";
+        let message = message!(LeaderChanged);
         for issue in std::mem::take(&mut self.issuing.waiting) {
-            self.reply(issue.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
+            self.reply(issue.handle, Err(ApiError::new(ErrorCode::Unavailable, message.clone())));
         }
     }
 }

@@ -12,12 +12,13 @@ use model::{
     container::ContainerSpec,
     cron::Cron,
     item::{FileMount, Item, ItemKind, ItemSpec, NewVersion},
+    message,
     node::Node,
-    obstacle,
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
     sealed::{Clear, DataKeys, KeyId},
     service::{Rollout, Service, ServiceSpec},
+    status::Message,
     task::{Task, TaskState},
     template,
     validate::{
@@ -88,7 +89,7 @@ impl Manager {
             let (value, names) = (newest.value.clone(), newest.names.clone());
             NewVersion { number: newest.number, value, size: newest.size, names }
         } else if has_to_be_same {
-            let message = format!("only updates to Labels are allowed: {kind} {name} has another value");
+            let message = message!(ItemImmutable { kind, name });
             return Err(ApiError::new(ErrorCode::Invalid, message));
         } else {
             // Nodes would present it within seconds, and no client would connect any more.
@@ -108,10 +109,7 @@ impl Manager {
         };
         if let Some(service) = self.store.services().filter(follows).find(|service| is_on_trial(service)) {
             let (name, number) = (&service.spec.name, service.template.0);
-            let message = format!(
-                "the new value would bring all of release {number} of service {name} to every replica, and that is \
-                 paused or with its canaries: first orchctl deploy abort {name}, or promote or resume it"
-            );
+            let message = message!(ItemUpdateInPausedRelease { number, name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         // Their next containers could not start.
@@ -122,9 +120,7 @@ impl Manager {
             let mounts = |kind, name| spec.template.container.mounts_item(kind, name).next().is_some();
             let mut lacked = version.names.iter().filter(|secret| !mounts(ItemKind::Secret, secret));
             if let Some(secret) = lacked.next().filter(|_| mounts(kind, &name)) {
-                let message = format!(
-                    "{what} {user} mounts {kind} {name} but not secret {secret}, which is in it now: mount that first"
-                );
+                let message = message!(ItemNeedsSecret { what, user, kind, name, secret });
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }
         }
@@ -132,11 +128,8 @@ impl Manager {
             let runs = self.store.replicas_of_service(service.id).filter(|task| is_running(task));
             let mut nodes = runs.filter_map(|task| self.store.node(task.node?));
             if let Some((key, node)) = nodes.find_map(|node| Some((lacking_label(value, node)?, node))) {
-                let message = format!(
-                    "service {} runs on node {}, which has no label {key}, and the new value names it: first give \
-                     the node that label, or constrain the service to others",
-                    service.spec.name, node.facts.hostname
-                );
+                let message =
+                    message!(ItemNeedsLabel { service: service.spec.name, node: node.facts.hostname, key });
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }
         }
@@ -157,10 +150,7 @@ impl Manager {
             || ports().filter(|it| it.presents(secret)).flat_map(|it| &it.http).flat_map(|it| &it.hosts);
         let served = |value| hosts().find(|host| is_certificate_for(value, host));
         let Some(host) = served(present).filter(|_| served(new).is_none()) else { return Ok(()) };
-        let message = format!(
-            "the new certificate of secret {secret} is not for {host}, and the present one stays; a port that is \
-             to have other hosts takes a secret of another name"
-        );
+        let message = message!(CertificateNotForHost { secret, host });
         Err(ApiError::new(ErrorCode::Invalid, message))
     }
 
@@ -180,11 +170,7 @@ impl Manager {
             Some((&service.spec.name, template.container.configs.iter().find_map(lacked)?))
         });
         let Some((service, (config, key))) = found else { return Ok(()) };
-        let message = format!(
-            "node {} keeps its labels: config {config} of service {service} names {key}, and its replica could not \
-             start there again; orchctl node update --force changes them all the same",
-            node.facts.hostname
-        );
+        let message = message!(LabelUsedByConfig { node: node.facts.hostname, config, service, key });
         Err(ApiError::new(ErrorCode::Conflict, message))
     }
 
@@ -195,16 +181,13 @@ impl Manager {
                 && ports.any(|port| port.certificate() == Some(&name))
         };
         if let Some(service) = self.store.services().find(may_return) {
-            let message = format!(
-                "secret \"{name}\" cannot be removed: it is the certificate of a port of service \"{}\" if its release goes back",
-                service.spec.name
-            );
+            let message = message!(CertificateKeptForRollback { name, service: service.spec.name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
         // The entry would name a way back first, and somebody would give that up in vain.
         if let Some(user) = self.store.own_uses_of_item(kind, &name).next() {
-            let message = format!("{kind} \"{name}\" cannot be removed: {user}");
+            let message = message!(ItemInUse { kind, name, why: user });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         Ok(Command::RemoveItem { kind, name })
@@ -221,7 +204,9 @@ impl Manager {
         let place = Place { cluster: self.config.cluster, of };
         let nonce = self.keys.nonce();
         let sealed = self.keys.ring().seal(active, nonce, &place, value.reveal());
-        let sealed = sealed.map_err(|error| ApiError::new(ErrorCode::Unavailable, error.to_string()))?;
+        let sealed = sealed.map_err(|error| {
+            ApiError::new(ErrorCode::Unavailable, message!(SealingFailed { detail: error }))
+        })?;
         let text = std::str::from_utf8(value.reveal()).ok().filter(|_| spec.template);
         let names = text.and_then(|text| template::parse(text).ok());
         let names = names.map(|pieces| template::secrets(&pieces)).unwrap_or_default();
@@ -234,8 +219,8 @@ impl Manager {
         let active = self.store.data_keys().map_or(KeyId(0), |keys| keys.active);
         if active == KeyId(0) {
             let waits = self.store.data_keys().and_then(|keys| self.keys_wait(keys));
-            let waits = waits.unwrap_or_else(|| "it is being made; retry in a moment".into());
-            let message = format!("the managers have no data key to seal it with yet: {waits}");
+            let waits = waits.unwrap_or_else(|| message!(DataKeyComing));
+            let message = message!(DataKeyNotReady { waits });
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         Ok(active)
@@ -268,9 +253,7 @@ impl Manager {
                 let strange = hosts.filter(|host| authority_for(self.store.acme(), host).is_none());
                 problems.extend(strange.map(|host| Problem {
                     path: format!("ports[{position}].http.tls.secret"),
-                    message: format!(
-                        "no authority is declared that issues a certificate for {host}; an admin does so: orchctl acme set NAME --directory URL"
-                    ),
+                    message: message!(NoAuthorityForHost { host }),
                 }));
             }
             let Some(name) = port.certificate() else { continue };
@@ -278,14 +261,22 @@ impl Manager {
             match self.store.item(ItemKind::Secret, name) {
                 None => {
                     let what = format!("secret \"{name}\"");
-                    problems.push(obstacle::missing(path, &what, &host::make_certificate(name)));
+                    problems.push(Problem {
+                        path,
+                        message: message!(ReferenceMissing {
+                            what,
+                            advice: host::make_certificate(name),
+                            kind: "secret",
+                            name
+                        }),
+                    });
                 }
                 Some(item) => {
                     let value = self.unseal(item, item.newest().number);
                     let wrong = value.map_or_else(|_| Vec::new(), |value| validate_certificate(&value));
                     problems.extend(wrong.into_iter().map(|wrong| Problem {
                         path: path.clone(),
-                        message: format!("secret \"{name}\": {}", wrong.message),
+                        message: message!(CertificateSecretInvalid { name, detail: wrong.message }),
                     }));
                 }
             }
@@ -306,19 +297,26 @@ impl Manager {
             let path = format!("template.container.{kind}s.{}", mount.name);
             let Some(item) = self.store.item(kind, &mount.name) else {
                 let advice = format!("`orchctl {kind} create` makes one");
-                problems.push(obstacle::missing(path, &format!("{kind} of this name"), &advice));
+                problems.push(Problem {
+                    path,
+                    message: message!(ReferenceMissing {
+                        what: format!("{kind} of this name"),
+                        advice,
+                        kind,
+                        name: mount.name
+                    }),
+                });
                 continue;
             };
             let number = *mount.version.get_or_insert(item.newest().number);
             let Some(version) = item.version(number) else {
-                let message = format!("it has no version {number}; leave the version out for the newest");
+                let message = message!(NoSuchItemVersion { number });
                 problems.push(Problem { path, message });
                 continue;
             };
             for secret in &version.names {
                 if container.secrets.iter().all(|mounted| mounted.name != *secret) {
-                    let message =
-                        format!("it has the value of secret \"{secret}\" in it: mount that secret too");
+                    let message = message!(MountNeedsSecret { secret });
                     problems.push(Problem { path: path.clone(), message });
                 }
             }
@@ -407,7 +405,7 @@ impl Manager {
     }
 
     /// What a data key waits for, for the status.
-    pub(crate) fn data_keys_wait(&self) -> Option<String> {
+    pub(crate) fn data_keys_wait(&self) -> Option<Message> {
         self.store
             .data_keys()
             .filter(|keys: &&DataKeys| !keys.is_empty())

@@ -11,6 +11,7 @@ use model::{
     command::Command,
     id::MemberId,
     identity::JoinRole,
+    message,
     request::{ApiError, ErrorCode, JoinRequest, JoinerView, Response},
     time::Instant,
 };
@@ -52,7 +53,7 @@ impl Manager {
         let said = cluster.judged.iter().find(|judged| judged.fingerprint == fingerprint);
         // Under another name it could take the place of a member, which nobody has approved.
         if let Some(judged) = said.filter(|judged| judged.approved && judged.name != *name) {
-            let message = format!("manager \"{name}\" ({fingerprint}) was approved as \"{}\"", judged.name);
+            let message = message!(ApprovedUnderOtherName { name, fingerprint, approved: judged.name });
             return Err(ApiError::new(ErrorCode::Denied, message));
         }
         let said = said.map(|judged| (judged.approved, judged.by.to_string()));
@@ -66,14 +67,14 @@ impl Manager {
             }
             Some((false, by)) => {
                 waiting.remove(&fingerprint);
-                let message = format!("manager \"{name}\" ({fingerprint}) may not join: {by} denied it");
+                let message = message!(JoinDenied { name, fingerprint, by });
                 return Err(ApiError::new(ErrorCode::Denied, message));
             }
             None => {}
         }
         waiting.retain(|_, (_, heard)| now.since(*heard) < FORGOTTEN);
         if waiting.len() >= MAX_WAITING && !waiting.contains_key(&fingerprint) {
-            let message = format!("{MAX_WAITING} managers wait to be approved already; retry");
+            let message = message!(TooManyJoiners { max: MAX_WAITING });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         let view = JoinerView {
@@ -99,10 +100,8 @@ impl Manager {
         if former.id != self.config.member && self.silent_for(former.id) >= GONE {
             return Ok(());
         }
-        let message = format!(
-            "manager \"{}\" ({}) still answers at {}: stop it first, or join under another name and address",
-            former.name, former.id, former.address
-        );
+        let message =
+            message!(FormerManagerAnswers { name: former.name, id: former.id, address: former.address });
         Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
@@ -128,12 +127,11 @@ impl Manager {
                 Ok(Command::JudgeJoiner { fingerprint, name, approved })
             }
             (None, _) => {
-                let message =
-                    format!("no manager \"{joiner}\" waits to join; orchctl manager pending shows who does");
+                let message = message!(NoSuchJoiner { joiner });
                 Err(ApiError::new(ErrorCode::NotFound, message))
             }
             (Some(_), Some(_)) => {
-                let message = format!("several managers that wait are \"{joiner}\": use the fingerprint");
+                let message = message!(JoinerAmbiguous { joiner });
                 Err(ApiError::new(ErrorCode::Conflict, message))
             }
         }

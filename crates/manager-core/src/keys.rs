@@ -16,8 +16,10 @@ use std::{collections::BTreeMap, time::Duration};
 use model::{
     command::Command,
     id::MemberId,
+    message,
     request::{ApiError, ErrorCode, KeysView},
     sealed::{Clear, DataKeys, KeyId},
+    status::Message,
     time::Instant,
 };
 use rand_chacha::{
@@ -124,9 +126,9 @@ impl Manager {
     }
 
     /// What this member lacks of the keys in use, for people.
-    pub(crate) fn lost_key_words(&self) -> Option<String> {
+    pub(crate) fn lost_key_words(&self) -> Option<Message> {
         let (name, id) = (&self.config.name, self.missing_key_in_use()?);
-        Some(format!("manager {name} has lost data key {id}, and no other one that has it answers"))
+        Some(message!(DataKeyLost { name, id }))
     }
 
     /// Brings the keyring in line with the state: asks for what is missing, forgets what is gone.
@@ -229,7 +231,7 @@ impl Manager {
     /// There is no data key yet, or one is being created.
     pub(crate) fn rotate_key(&mut self, asked: &Asked) -> Result<(), ApiError> {
         if self.store.data_keys().is_none_or(DataKeys::is_empty) || self.keys.making.is_some() {
-            let message = "a data key is being made just now; retry in a moment";
+            let message = message!(DataKeyBeingMade);
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         self.make_key(Some(asked.clone()));
@@ -255,7 +257,7 @@ impl Manager {
     /// The lead ended: whoever leads makes one when it is asked again.
     pub(crate) fn end_making(&mut self) {
         if let Some(asked) = self.keys.making.take().and_then(|making| making.client) {
-            let message = "the lead changed; ask again with the same request id";
+            let message = message!(LeaderChanged);
             self.reply(asked.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
         }
     }
@@ -343,18 +345,18 @@ impl Manager {
             made: keys.record(keys.active).map(|record| record.made),
             next: keys.next().map(|next| next.id),
             behind: u32::try_from(behind).unwrap_or(u32::MAX),
-            waits: self.keys_wait(&keys).unwrap_or_default(),
+            waits: self.keys_wait(&keys).unwrap_or_default().to_string(),
         }
     }
 
     /// What a key waits for that does not come by itself.
-    pub(crate) fn keys_wait(&self, keys: &DataKeys) -> Option<String> {
+    pub(crate) fn keys_wait(&self, keys: &DataKeys) -> Option<Message> {
         let wanted = keys.next().map_or(keys.active, |next| next.id);
         let lacks = self.store.members().filter(|member| wanted > KeyId(0) && member.key < Some(wanted));
         let names: Vec<&str> = lacks.map(|member| member.name.as_str()).collect();
         if names.is_empty() {
             return self.lost_key_words();
         }
-        Some(format!("data key {wanted} has not reached manager {} yet", names.join(", ")))
+        Some(message!(DataKeyNotDistributed { wanted, managers: names.join(", ") }))
     }
 }

@@ -311,7 +311,7 @@ impl Manager {
             let Some(expected) = self.store.node(id).map(|node| node.generation) else { continue };
             let Some(lead) = &mut self.lead else { return };
             if lead.downing.insert(id) {
-                self.close_silent(id, &message);
+                self.close_silent(id, message.as_str());
                 self.propose_own(Command::NodeDown { id, expected, message }, Purpose::Down { node: id });
             }
         }

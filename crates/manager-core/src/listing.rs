@@ -17,6 +17,7 @@ use model::{
         ServiceView, TaskFilter, TaskNode, TaskRow, Waiting,
     },
     service::{Mode, Service},
+    status::Message,
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
@@ -62,7 +63,7 @@ pub(crate) enum Question {
     Network(Reference),
     Policies { with: Option<Box<PolicySpec>>, ownership: bool },
     Status { status: Result<Box<ClusterStatus>, ApiError>, unanswered: Vec<Waiting> },
-    Explain { reference: Reference, failed: Vec<String>, stalled: Option<String> },
+    Explain { reference: Reference, failed: Vec<Message>, stalled: Option<Message> },
 }
 
 impl Manager {
@@ -151,8 +152,7 @@ impl Listing {
                 let mut sentences = control::explain(store, reference);
                 if !sentences.is_empty() {
                     sentences.splice(..0, stalled.clone());
-                    let is_it =
-                        |it: &Waiting| it.what.split_once(' ').is_some_and(|(_, name)| name == reference);
+                    let is_it = |waiting: &Waiting| waiting.object.name == *reference;
                     sentences.extend(against_policies(store, self.last_entry).filter(is_it).map(|it| it.why));
                 }
                 sentences.extend_from_slice(failed);

@@ -4,6 +4,7 @@ use model::{
     command::Rejection,
     id::{NodeId, ServiceId, TaskId},
     identity::Identity,
+    message,
     probe::pattern,
     request::{ApiError, ErrorCode, LogSource, Response},
     service::Slot,
@@ -26,7 +27,7 @@ impl Manager {
         options: &LogOptions,
     ) -> Result<Response, ApiError> {
         if let Some(Err(why)) = search.grep.as_deref().map(pattern) {
-            return Err(ApiError::new(ErrorCode::Invalid, format!("grep: no regular expression: {why}")));
+            return Err(ApiError::new(ErrorCode::Invalid, message!(PatternInvalid { detail: why })));
         }
         let (service, mut search) = self.searched(of, search)?;
         if let Some(slot) = &mut search.slot {
@@ -42,10 +43,7 @@ impl Manager {
         let nodes: Vec<(NodeId, String)> =
             self.store.nodes().filter(asked).map(|node| (node.id, node.facts.hostname.clone())).collect();
         if nodes.len() > MAX_LOG_STREAMS {
-            let message = format!(
-                "there are {} nodes, of which {MAX_LOG_STREAMS} can be searched at once: name one with node",
-                nodes.len()
-            );
+            let message = message!(TooManyNodesToSearch { nodes: nodes.len(), max: MAX_LOG_STREAMS });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         self.have_reconnected(nodes.iter().map(|(node, _)| *node))?;

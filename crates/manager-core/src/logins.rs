@@ -20,7 +20,9 @@ use model::{
     login::{
         LogIn, LogInRequest, LoginMethod, LoginMethodSpec, LoginOffer, Password, Proof, Provider, user_name,
     },
+    message,
     request::{ApiError, ErrorCode, LoginMethodView, RegistrySaid, Request, Waiting},
+    status::SubjectKind,
     time::{ClusterTime, Instant},
 };
 use planted::Bug;
@@ -221,22 +223,19 @@ impl Manager {
 
     fn ask_login(&mut self, mut ask: Ask) -> Result<(), ApiError> {
         if self.space != SpaceState::Enough {
-            let message = "the leader's disk is nearly full: nobody is let in until there is room again";
+            let message = message!(LoginDiskFull);
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         let Request::LogIn(login) = &mut ask.request else {
-            return Err(ApiError::new(ErrorCode::Internal, "a change was taken for a proof"));
+            return Err(ApiError::internal("a change was taken for a proof"));
         };
         let now = self.now.mono;
         let method = self.store.login_method(&login.method).cloned().ok_or_else(|| {
-            let message = format!(
-                "login method \"{}\" does not exist; orchctl login names those there are",
-                login.method
-            );
+            let message = message!(LoginMethodUnknown { method: login.method });
             ApiError::new(ErrorCode::NotFound, message)
         })?;
         let password = self.searcher(&method)?;
-        let unavailable = || ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again");
+        let unavailable = || ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged));
         let lead = self.lead.as_mut().ok_or_else(unavailable)?;
         let is_same = |other: &Ask| {
             let same_key = matches!(&other.request, Request::LogIn(known) if known.csr == login.csr);
@@ -247,7 +246,7 @@ impl Manager {
         if let Some(open) = lead.logins.open.values_mut().find(same) {
             open.asks.retain(|other| self.queries.is_open(other.handle));
             if open.asks.len() >= MAX_ATTEMPTS {
-                return Err(ApiError::new(ErrorCode::Exhausted, "this login is under way already"));
+                return Err(ApiError::new(ErrorCode::Exhausted, message!(LoginInProgress)));
             }
             let LogInRequest { proof, .. } = &mut **login;
             *proof = blank(proof);
@@ -255,7 +254,7 @@ impl Manager {
             return Ok(());
         }
         if lead.logins.open.len() >= MAX_OPEN {
-            let message = format!("{MAX_OPEN} logins are under way; retry in a moment");
+            let message = message!(TooManyLogins { max: MAX_OPEN });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         let name = match &login.proof {
@@ -270,13 +269,10 @@ impl Manager {
         {
             // Tries that nobody has judged yet may all be right.
             if lead.logins.open.values().flat_map(|open| &open.name).any(|other| other.name == tried.name) {
-                let message = "other logins of this name are under way; ask again";
+                let message = message!(OtherLoginsInProgress);
                 return Err(ApiError::new(ErrorCode::Unavailable, message));
             }
-            let message = format!(
-                "too many logins of this name failed: nobody is asked about it for another {} s",
-                left.as_secs().max(1)
-            );
+            let message = message!(LoginThrottled { seconds: left.as_secs().max(1) });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         let blank = blank(&login.proof);
@@ -317,14 +313,15 @@ impl Manager {
         });
         let admitted = match admitted {
             Ok(proven) => self.admitted(&method, set, proven),
-            Err(LoginRefusal::Wrong(why)) => Err(ApiError::new(ErrorCode::Unauthenticated, why)),
-            Err(LoginRefusal::Unusable(why)) => Err(ApiError::new(ErrorCode::Denied, why)),
+            Err(LoginRefusal::Wrong(why)) => {
+                Err(ApiError::new(ErrorCode::Unauthenticated, message!(LoginRefused { detail: why })))
+            }
+            Err(LoginRefusal::Unusable(why)) => {
+                Err(ApiError::new(ErrorCode::Denied, message!(LoginUnusable { detail: why })))
+            }
             Err(LoginRefusal::Unreachable(why)) => {
                 self.warn(format!("login method {method} cannot judge anybody: {why}"));
-                let message = format!(
-                    "login method \"{method}\" cannot judge anybody at the moment; its problem is shown to admins: \
-                     orchctl login-method inspect {method}"
-                );
+                let message = message!(LoginMethodUnreachable { method });
                 Err(ApiError::new(ErrorCode::Conflict, message))
             }
         };
@@ -333,7 +330,7 @@ impl Manager {
         // One login is recorded once: its other attempts are answered alike.
         let Some(first) = asks.pop_front() else {
             // Or passwords could be tried without a record.
-            let why = "the proof was right, but its caller did not wait for the answer";
+            let why = message!(LoginAbandoned);
             let error = admitted.err().unwrap_or_else(|| ApiError::new(ErrorCode::Conflict, why));
             if let Some(ask) = left.front() {
                 self.refuse(&Asked::of(ask), error);
@@ -359,13 +356,12 @@ impl Manager {
     fn admitted(&mut self, method: &str, set: ClusterTime, proven: Proven) -> Result<Admitted, ApiError> {
         let Proven { user, subject, groups, .. } = proven;
         let name = user_name(method, &user).map_err(|why| {
-            ApiError::new(ErrorCode::Denied, format!("login method \"{method}\" names you by {why}"))
+            ApiError::new(ErrorCode::Denied, message!(LoginNameInvalid { method, detail: why }))
         })?;
         let is_same = |declared: &&LoginMethod| declared.set == set || planted::is(Bug::StaleLogin);
         let declared = self.store.login_method(method).filter(is_same);
         let declared = declared.ok_or_else(|| {
-            let message =
-                format!("login method \"{method}\" was declared anew or removed just now: log in again");
+            let message = message!(LoginMethodChanged { name: method });
             ApiError::new(ErrorCode::Conflict, message)
         })?;
         let roles = declared.spec.roles_of(&groups);
@@ -391,9 +387,7 @@ impl Manager {
         }
         if roles.is_empty() {
             let none = if groups.is_empty() { " (it names no group at all)" } else { "" };
-            let message = format!(
-                "{name} is known there, but none of its groups has a role in this cluster{none}: ask an admin of the cluster"
-            );
+            let message = message!(NoRoleForGroups { name, none });
             return Err(ApiError::new(ErrorCode::Denied, message));
         }
         Ok(Admitted { method: method.to_owned(), set, subject, name, roles })
@@ -432,7 +426,7 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return };
         let open = std::mem::take(&mut lead.logins.open);
         for ask in open.into_values().flat_map(|open| open.asks) {
-            let message = "the lead changed; ask again with the same request id";
+            let message = message!(LeaderChanged);
             self.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
         }
     }
@@ -441,10 +435,8 @@ impl Manager {
     pub(crate) fn logins_waiting(&self) -> impl Iterator<Item = Waiting> {
         self.lead.iter().flat_map(|lead| &lead.logins.said).filter_map(|(name, said)| {
             self.store.login_method(name).filter(|method| said.problem.is_some() && method.set <= said.at)?;
-            let why = format!(
-                "it could not judge the last login, and none was tried since: orchctl login-method inspect {name}"
-            );
-            Some(Waiting::new(format!("login method {name}"), why, said.at))
+            let why = message!(LoginMethodFailed { name });
+            Some(Waiting::new(SubjectKind::Cluster.named(format!("login method {name}")), why, said.at))
         })
     }
 

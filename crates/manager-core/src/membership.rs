@@ -31,6 +31,7 @@ use model::{
     time::Instant,
 };
 
+use model::{message, status::Message};
 use planted::Bug;
 
 use crate::{Manager, lead::MEMBERSHIP_EVERY, proposal::Purpose};
@@ -160,7 +161,7 @@ impl Manager {
             return Err(crate::admit::not_found("manager", &old.to_string()));
         }
         if old == self.config.member {
-            let message = "this manager leads, so its log is there: a second process runs under its id";
+            let message = message!(LeaderCannotBeReplaced);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let mut alive = self.alive();
@@ -168,7 +169,7 @@ impl Manager {
         if self.node.membership().has_quorum(&alive) {
             return Ok(None);
         }
-        let message = "without this manager no majority is reachable: bring another one back first";
+        let message = message!(ReplacementLosesQuorum);
         Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
@@ -193,12 +194,12 @@ impl Manager {
         let members: BTreeSet<MemberId> =
             self.store.members().map(|member| member.id).filter(|other| *other != id).collect();
         if members.is_empty() {
-            let message = format!("\"{name}\" is the only manager; a cluster needs one");
+            let message = message!(OnlyManager { name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let mut alive = self.alive();
         if let Some(lost) = self.lost_key_words().filter(|_| member.key.is_some() && !alive.contains(&id)) {
-            let message = format!("{lost}; \"{name}\" may have the last copy. Start it, or restore a backup");
+            let message = message!(ManagerHasLastKey { cause: lost, name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         alive.remove(&id);
@@ -213,7 +214,7 @@ impl Manager {
         }
         if self.node.membership().is_joint() || self.node.has_pending_change() {
             // It ends by itself, and nothing that began it has waited for that: clients ask again.
-            let message = "another change of the managers is under way; retry in a moment";
+            let message = message!(MembershipChangeInProgress);
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         let current = self.node.membership();
@@ -233,10 +234,7 @@ impl Manager {
     /// The refusal to remove a manager while only the others of `alive` are heard.
     fn no_majority(&self, name: &str, alive: &BTreeSet<MemberId>) -> ApiError {
         let up = alive.iter().map(|id| self.name_of(*id)).collect::<Vec<_>>().join(", ");
-        let message = format!(
-            "without \"{name}\" there would be no majority: of the other managers only {up} can be reached. Bring one more back \
-             first, or first remove those that are gone for good"
-        );
+        let message = message!(RemovalLosesQuorum { name, up });
         ApiError::new(ErrorCode::Conflict, message)
     }
 
@@ -244,14 +242,10 @@ impl Manager {
         match self.best_successor() {
             Some(to) => {
                 self.node.transfer_leader(to);
-                let message =
-                    format!("this manager leads; the lead goes to manager {to} first: retry in a moment");
+                let message = message!(LeaderHandsOverFirst { to });
                 ApiError::new(ErrorCode::Unavailable, message)
             }
-            None => ApiError::new(
-                ErrorCode::Conflict,
-                "this manager leads and no other one can: add a third manager first",
-            ),
+            None => ApiError::new(ErrorCode::Conflict, message!(LeaderHasNoSuccessor)),
         }
     }
 
@@ -273,10 +267,10 @@ impl Manager {
         if let Some(transfer) = &self.transfer {
             // A client's retry meets its own first attempt.
             let code = if to == Some(transfer.to) { ErrorCode::Unavailable } else { ErrorCode::Conflict };
-            return Err(ApiError::new(code, "the lead is being handed over already"));
+            return Err(ApiError::new(code, message!(TransferInProgress)));
         }
         let Some(to) = to.or_else(|| self.best_successor()) else {
-            let message = "no other manager can lead: there is none that votes and is reachable";
+            let message = message!(NoTransferTarget);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         };
         if self.store.member(to).is_none() {
@@ -284,16 +278,16 @@ impl Manager {
         }
         let name = self.name_of(to);
         if !self.node.membership().voters.contains(&to) {
-            let message = format!("manager {name} is a learner: it cannot lead");
+            let message = message!(TransferToLearner { name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let heard = self.heard.get(&to).copied().max(self.lead.as_ref().map(|lead| lead.began));
         if to != self.config.member && heard.is_some_and(|at| self.now.mono.since(at) > TRANSFER_WITHIN) {
-            let message = format!("manager {name} cannot lead now: it cannot be reached");
+            let message = message!(TransferTargetUnreachable { name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         if let Some((trouble, _)) = self.disks.trouble_of(to, self.now.mono) {
-            let message = format!("manager {name} cannot lead now: {}", trouble.words());
+            let message = message!(TransferTargetDisk { name, trouble: trouble.words() });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         Ok(to)
@@ -316,7 +310,7 @@ impl Manager {
             let index = self.node.applied();
             Ok(Reply { response: Response::Changed { answer: Answer::Done, index }, index, stale: false })
         } else if (leads && !self.node.is_transferring()) || self.now.mono >= until {
-            let message = format!("manager {} did not take the lead in time; retry", self.name_of(to));
+            let message = message!(TransferTimeout { name: self.name_of(to) });
             Err(ApiError::new(ErrorCode::Unavailable, message))
         } else {
             return;
@@ -362,29 +356,21 @@ impl Manager {
     }
 
     /// What an admin must know about the number of managers; `None` when it is right.
-    pub(crate) fn membership_advice(&self) -> Option<String> {
+    pub(crate) fn membership_advice(&self) -> Option<Message> {
         let members: BTreeMap<MemberId, ()> = self.store.members().map(|member| (member.id, ())).collect();
         let current = self.node.membership();
         let learners = current.learners.len();
         let text = match (members.len(), learners) {
             (_, 0) => return None,
             (2, _) => {
-                "2 managers: one is a learner until a third joins, because two voters stop when either fails"
-                    .into()
+                message!(TwoManagers)
             }
-            (count, _) if count > MAX_VOTERS => format!(
-                "{count} managers: {MAX_VOTERS} vote, the others only learn; 1, 3 or 5 managers are right"
-            ),
+            (count, _) if count > MAX_VOTERS => message!(TooManyVoters { count, max: MAX_VOTERS }),
             (count, _) if count.is_multiple_of(2) => match self.silent_voter() {
-                Some(Member { id, name, .. }) => format!(
-                    "{count} managers, of which {name} ({id}) votes and cannot be reached: a learner takes its place after \
-                     orchctl manager rm {id}"
-                ),
-                None => format!(
-                    "{count} managers: one is a learner until another joins; 1, 3 or 5 managers are right"
-                ),
+                Some(Member { id, name, .. }) => message!(VoterUnreachable { count, name, id }),
+                None => message!(EvenManagerCount { count }),
             },
-            (count, learners) => format!("{count} managers: {learners} still catching up"),
+            (count, learners) => message!(LearnersCatchingUp { count, learners }),
         };
         Some(text)
     }

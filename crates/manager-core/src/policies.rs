@@ -6,9 +6,11 @@ use model::{
     access::UserRole,
     id::Generation,
     identity::Identity,
+    message,
     policy::{Breach, Policy, PolicySpec, Refusal},
     request::{PolicyVerdict, Waiting},
     service::ServiceSpec,
+    status::{ObjectRef, SubjectKind},
     time::ClusterTime,
 };
 use store::{Owner, Store};
@@ -30,12 +32,15 @@ pub(crate) fn policy_check(store: &Store, with: Option<&PolicySpec>, ownership: 
     let verdicts = store.out_of_policy(&policies, ownership).into_iter();
     let verdicts = verdicts.chain(store.beyond_quotas(&policies));
     let of_others = if ownership { named_of_others(store) } else { Vec::new() };
-    verdicts.map(|(what, refusal)| PolicyVerdict { what, refusal }).chain(of_others).collect()
+    verdicts
+        .map(|(object, refusal)| PolicyVerdict { what: object.to_string(), object, refusal })
+        .chain(of_others)
+        .collect()
 }
 
 /// Teams' services that name what is another team's.
 fn named_of_others(store: &Store) -> Vec<PolicyVerdict> {
-    let verdict = |what: String, owner: Owner<'_>, spec: &ServiceSpec| {
+    let verdict = |object: ObjectRef, owner: Owner<'_>, spec: &ServiceSpec| {
         let teams = store.teams().filter(|team| owner.is_in(team)).cloned();
         let roles: Vec<UserRole> = teams.map(UserRole::Team).collect();
         let team = roles.first()?;
@@ -46,17 +51,21 @@ fn named_of_others(store: &Store) -> Vec<PolicyVerdict> {
             path: String::new(),
             message: format!("{team} may not {}", foreign.doing),
             ask: format!("share it: {}", foreign.share_command(store, Some(team.clone()))),
+            can_be_granted: false,
         };
         let breaches: Vec<Breach> = person.foreign_names(spec).into_iter().map(breach).collect();
-        (!breaches.is_empty())
-            .then(|| PolicyVerdict { what: what.clone(), refusal: Refusal { what, breaches } })
+        (!breaches.is_empty()).then(|| PolicyVerdict {
+            what: object.to_string(),
+            refusal: Refusal { what: object.to_string(), breaches },
+            object,
+        })
     };
     let services = store.services().filter(|service| !service.removing);
     let services = services.filter_map(|service| {
-        verdict(format!("service {}", service.spec.name), Owner::of(&service.spec), &service.spec)
+        verdict(SubjectKind::Service.named(&service.spec.name), Owner::of(&service.spec), &service.spec)
     });
     let crons = store.crons().filter_map(|cron| {
-        verdict(format!("cron {}", cron.spec.name), Owner::of_cron(&cron.spec), &cron.spec.job)
+        verdict(SubjectKind::Cron.named(&cron.spec.name), Owner::of_cron(&cron.spec), &cron.spec.job)
     });
     services.chain(crons).collect()
 }
@@ -71,14 +80,14 @@ pub(crate) fn policy_waiting(store: &Store, last_entry: ClusterTime) -> Vec<Wait
 pub(crate) fn against_policies(store: &Store, last_entry: ClusterTime) -> impl Iterator<Item = Waiting> {
     let policies = store.policies();
     let since = policies.iter().map(|policy| policy.set).max().unwrap_or(last_entry);
-    let has_stopped = |what: &str| {
-        let cron = what.strip_prefix("cron ").and_then(|name| store.cron_by_name(name));
+    let has_stopped = |what: &ObjectRef| {
+        let cron = store.cron_by_name(&what.name).filter(|_| what.kind == SubjectKind::Cron);
         cron.is_some_and(|cron| store.admits_run(&Identity::Anonymous, cron).is_err())
     };
     let mut verdicts = store.out_of_policy(policies, false);
     verdicts.sort_by_cached_key(|(what, _)| !has_stopped(what));
     let for_all = if verdicts.is_empty() { Vec::new() } else { store.out_of_policy_for_admins() };
-    let for_all: BTreeSet<String> = for_all.into_iter().map(|(what, _)| what).collect();
+    let for_all: BTreeSet<ObjectRef> = for_all.into_iter().map(|(what, _)| what).collect();
     verdicts.into_iter().map(move |(what, refusal)| {
         let mut rules: Vec<&str> = refusal.breaches.iter().map(|breach| breach.rule.as_str()).collect();
         rules.dedup();
@@ -87,7 +96,7 @@ pub(crate) fn against_policies(store: &Store, last_entry: ClusterTime) -> impl I
             false if for_all.contains(&what) => "runs, and a change of it would be refused",
             false => "runs, and unless an admin makes it, a change of it would be refused",
         };
-        let why = format!("{refused} by {}; see orchctl policy check", rules.join(", "));
+        let why = message!(ViolatesPolicy { refused, rules: rules.join(", ") });
         Waiting::new(what, why, since)
     })
 }

@@ -19,6 +19,7 @@ use model::{
 use proto::codec::Message as _;
 use store::{Applied, Counted};
 
+use model::message;
 use planted::Bug;
 
 use crate::{
@@ -196,10 +197,7 @@ impl Proposals {
         if !self.any(is) {
             return Ok(());
         }
-        Err(ApiError::new(
-            ErrorCode::Unavailable,
-            "another change of it is being made at this moment: ask again",
-        ))
+        Err(ApiError::new(ErrorCode::Unavailable, message!(ChangeInProgress)))
     }
 
     /// Of all that is not applied yet, oldest first.
@@ -235,7 +233,7 @@ impl Manager {
         purpose: Purpose,
     ) -> Result<(), ApiError> {
         if self.proposals.clients >= MAX_CLIENT_PROPOSALS {
-            let message = format!("{MAX_CLIENT_PROPOSALS} changes are waiting already; retry in a moment");
+            let message = message!(TooManyChanges { max: MAX_CLIENT_PROPOSALS });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         let Asked { identity, request_id, origin, .. } = asked;
@@ -270,8 +268,7 @@ impl Manager {
             let bytes = entry.to_bytes();
             if bytes.len() > MAX_ENTRY && purpose.is_client() {
                 self.proposals.clients -= 1;
-                let message =
-                    format!("the change has {} bytes; at most {MAX_ENTRY} are possible", bytes.len());
+                let message = message!(ChangeTooLarge { bytes: bytes.len(), max: MAX_ENTRY });
                 self.answer_refused(purpose, ApiError::new(ErrorCode::Invalid, message));
                 continue;
             }
@@ -305,7 +302,7 @@ impl Manager {
     }
 
     pub(crate) fn on_lost(&mut self, purpose: Purpose) {
-        let message = "the lead changed before the outcome was known; it may still happen: ask again with the same request id";
+        let message = message!(OutcomeUnknown);
         self.answer_refused(purpose, ApiError::new(ErrorCode::Unavailable, message));
     }
 

@@ -17,6 +17,7 @@ use model::{
     time::Instant,
 };
 
+use model::message;
 use planted::Bug;
 
 use crate::{Action, Manager, access::decide, audit::Asked, hidden::shown_to, manager::ByHandle};
@@ -116,7 +117,7 @@ impl Manager {
     /// Takes a handle, unless there are too many.
     fn open(&mut self, handle: u64, deadline: Option<Duration>) -> bool {
         if self.queries.open.len() >= MAX_OPEN {
-            let message = format!("{MAX_OPEN} requests are open already; retry in a moment");
+            let message = message!(TooManyRequests { max: MAX_OPEN });
             let result = Err(ApiError::new(ErrorCode::Exhausted, message));
             self.act(Action::Reply { handle, result, more: false });
             return false;
@@ -189,7 +190,7 @@ impl Manager {
                 }
                 _ => "join again, with a fresh token of orchctl token create",
             };
-            let message = format!("{identity} is not (or no longer) of this cluster; {advice}");
+            let message = message!(NotOfCluster { identity, advice });
             return Err(ApiError::new(ErrorCode::Unauthenticated, message));
         }
         decide(&self.store, identity, request)
@@ -212,7 +213,7 @@ impl Manager {
             (false, ..) | (true, true, Identity::Deployer { .. }) => None,
             (true, false, _) if self.node.role() != consensus::Role::Leader => Some(self.refer()),
             // The lead came here after the shell had looked.
-            (true, ..) => Some(ApiError::new(ErrorCode::Unavailable, "the lead has just changed; ask again")),
+            (true, ..) => Some(ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged))),
         }
     }
 
@@ -235,13 +236,9 @@ impl Manager {
         match self.node.leader().filter(|leader| *leader != self.config.member) {
             Some(leader) => ApiError {
                 leader: Some(leader),
-                ..ApiError::new(ErrorCode::NotLeader, format!("manager {leader} leads, not this one"))
+                ..ApiError::new(ErrorCode::NotLeader, message!(NotLeader { leader }))
             },
-            None => ApiError::new(
-                ErrorCode::Unavailable,
-                "no manager leads at the moment: an election is under way, or a majority of the managers is not reachable. \
-                 orchctl reads all the same with --stale",
-            ),
+            None => ApiError::new(ErrorCode::Unavailable, message!(NoLeader)),
         }
     }
 
@@ -375,7 +372,7 @@ impl Manager {
         while let Some((_, handle)) =
             self.queries.deadlines.first().copied().filter(|(at, _)| *at <= self.now.mono)
         {
-            let message = "not decided in time; it may still happen: ask again with the same request id";
+            let message = message!(DeadlineExceeded);
             self.reply(handle, Err(ApiError::new(ErrorCode::Deadline, message)));
         }
     }

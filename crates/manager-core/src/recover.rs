@@ -17,6 +17,7 @@ use model::{
     id::{MemberId, NodeId},
     identity::Identity,
     job::{JobState, OnLost},
+    message,
     node::Node,
     service::{Mode, Rollout, RolloutState, Service},
     session::Fence,
@@ -156,7 +157,7 @@ pub(crate) fn under_way(
                 paused_from: rollout.paused_from.or(Some(rollout.state)),
                 hook_waits: false,
                 since: now,
-                message: "the managers were restored or recovered, and newer releases may have run".into(),
+                message: message!(PausedByRestore),
                 ..rollout.clone()
             };
             let said = match goes_back {
@@ -169,7 +170,7 @@ pub(crate) fn under_way(
         }
         let runs_once = known.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail);
         if from_backup && runs_once && known.job.as_ref().is_some_and(|job| !job.is_over()) {
-            let message = "the managers were restored, and nobody knows how far it came".to_owned();
+            let message = message!(JobInterruptedByRestore);
             let said =
                 format!("job {name} has failed, as if its node were lost: what still runs of it is stopped");
             held.push((Decision::EndJob { service, expected, state: JobState::Failed, message }, said));
@@ -178,8 +179,7 @@ pub(crate) fn under_way(
     for cron in state.crons().filter(|cron| !cron.spec.suspended) {
         let Some(due) = cron.next.filter(|due| *due <= now) else { continue };
         let Ok(schedule) = Schedule::parse(&cron.spec.schedule, &cron.spec.zone) else { continue };
-        let step =
-            CronStep::Skip { message: "the managers were restored or recovered, and it may have run".into() };
+        let step = CronStep::Skip { message: message!(RunSkippedByRestore) };
         let said =
             format!("cron {} does not make up for times that have passed: it may have run", cron.spec.name);
         let (cron, expected, next) = (cron.id, cron.generation, schedule.next(now));

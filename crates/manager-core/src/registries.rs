@@ -17,10 +17,12 @@ use model::{
     cluster::{Object, ObjectKind},
     container::PullPolicy,
     id::ServiceId,
+    message,
     registry::{DefaultRegistry, ImageName, RegistrySpec, names_contents, tells_registry},
     request::{ApiError, ErrorCode, RegistrySaid, Request, Response, Waiting},
     service::{ImagePin, ServiceSpec},
     signature::FoundSignature,
+    status::SubjectKind,
     time::{ClusterTime, Instant},
     validate::Problem,
 };
@@ -388,7 +390,7 @@ impl Manager {
                 }
             }
             (Err(RegistryRefusal::Missing(why)), Some(image)) => {
-                let message = format!("registry {host} does not have {image}: {why}");
+                let message = message!(ImageNotInRegistry { host, image, detail: why });
                 let problem = Problem { path: "image".into(), message };
                 self.refuse(&Asked::of(&ask), vec![problem].into());
             }
@@ -402,7 +404,7 @@ impl Manager {
                 self.carry_on(ask);
             }
             (Err(refusal), None) => {
-                let message = format!("registry {host}: {refusal}; --no-check declares it all the same");
+                let message = message!(RegistryRefused { host, refusal });
                 self.refuse(&Asked::of(&ask), ApiError::new(ErrorCode::Invalid, message));
             }
         }
@@ -450,7 +452,7 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return };
         for (_, open) in std::mem::take(&mut lead.registries.open) {
             if let Waiter::Change(ask) = open.waiter {
-                let message = "the lead changed; ask again with the same request id";
+                let message = message!(LeaderChanged);
                 self.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
             }
         }
@@ -460,9 +462,8 @@ impl Manager {
     pub(crate) fn registries_waiting(&self) -> impl Iterator<Item = Waiting> {
         self.lead.iter().flat_map(|lead| &lead.registries.denied).filter_map(|(host, since)| {
             self.store.registries().iter().find(|it| it.spec.host == *host)?;
-            let why = "it refuses the login, so that releases and crons keep older images and nodes cannot \
-                       pull: orchctl registry ls";
-            Some(Waiting::new(format!("registry {host}"), why.into(), *since))
+            let why = message!(RegistryLoginRefused);
+            Some(Waiting::new(SubjectKind::Cluster.named(format!("registry {host}")), why.into(), *since))
         })
     }
 

@@ -8,13 +8,15 @@ use model::{
     command::Command,
     id::NodeId,
     item::ItemKind,
+    message,
     request::{ApiError, ErrorCode},
     route::{IngressPort, changed_target},
     service::{
-        Failover, Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec,
-        TemplateVersion, UpdateOrder,
+        Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion,
+        UpdateOrder,
     },
     stack::NAMESPACE,
+    status::Message,
 };
 use store::Store;
 
@@ -116,10 +118,7 @@ impl Manager {
         if to.is_none() && service.previous.is_some() && is_paused {
             // It would lead to the release that is being left.
             let name = &service.spec.name;
-            let message = format!(
-                "the rollback of service \"{name}\" is paused: go on with orchctl deploy resume {name}, or name \
-                 another release with --to"
-            );
+            let message = message!(RollbackPaused { name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let earlier = || service.previous.is_none().then(|| Some(service.earlier()?.number))?;
@@ -132,7 +131,8 @@ impl Manager {
             let waits = note.despite_freeze.is_none() && service.is_rolled_out();
             let earlier = self.store.way_back(id, to).filter(|_| waits)?;
             Some(
-                control::port_closed_by_return(&self.store, service, &earlier)? + "; or say --despite-freeze",
+                control::port_closed_by_return(&self.store, service, &earlier)?
+                    .and(message!(OrDespiteFreeze)),
             )
         };
         let why = two_writers.or_else(|| self.outdated_since(service, to)).or_else(closed);
@@ -141,7 +141,7 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
         let paused = service.rollout.as_ref().filter(|it| it.state == RolloutState::Paused);
-        let paused_for = paused.map(|rollout| rollout.message.clone()).unwrap_or_default();
+        let paused_for = paused.map(|rollout| rollout.message.to_string()).unwrap_or_default();
         Ok(Command::RollbackService {
             id,
             to,
@@ -150,42 +150,31 @@ impl Manager {
     }
 
     /// Why a rollback is refused whose target differs only in replaced values of secrets.
-    fn undoes_nothing(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
+    fn undoes_nothing(&self, service: &Service, to: Option<TemplateVersion>) -> Option<Message> {
         let target = self.store.way_back(service.id, to)?;
         let pin = to.or_else(|| service.previous_template()).and_then(|number| service.pins.get(&number));
         let has_other_image =
             pin.zip(service.pins.get(&service.template)).is_some_and(|(old, new)| old != new);
         let is_same = *target != *service.spec && self.store.with_newest_secrets(&target) == *service.spec;
-        (is_same && !has_other_image).then(|| {
-            format!(
-                "service \"{}\" differs from that release only in the value of a secret, and a rollback never \
-                 restores a replaced value; set the value with orchctl secret update, or name an earlier release \
-                 with orchctl service rollback --to",
-                service.spec.name
-            )
-        })
+        (is_same && !has_other_image).then(|| message!(RollbackOnlySecret { service: service.spec.name }))
     }
 
     /// That a way back would stop replicas and have no node for its own, as after a label was
     /// renamed.
-    fn without_node(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
+    fn without_node(&self, service: &Service, to: Option<TemplateVersion>) -> Option<Message> {
         let (store, back) = (&self.store, self.store.way_back(service.id, to)?);
         let has_node = |spec: &ServiceSpec| store.nodes().any(|node| spec.template.placement.admits(node));
         let runs =
             || store.replicas_of_service(service.id).any(|task| task.is_active() && task.node.is_some());
         (!has_node(&back) && has_node(&service.spec) && runs()).then(|| {
             let all = Vec::from_iter(back.template.placement.constraints.iter().map(ToString::to_string));
-            format!(
-                "no node meets the constraints of that release any more ({}): label one first, or declare what is to \
-                 come back with orchctl service update",
-                all.join(", ")
-            )
+            message!(RollbackNoNode { constraints: all.join(", ") })
         })
     }
 
     /// Why an earlier declaration would be refused as an update, by what has changed around it. The
     /// way back from an unfinished release stays open: the managers would take it too.
-    fn outdated_since(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
+    fn outdated_since(&self, service: &Service, to: Option<TemplateVersion>) -> Option<Message> {
         let is_unfinished = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
         let spec = match to {
             Some(to) => service.spec_back_to(to)?,
@@ -198,7 +187,7 @@ impl Manager {
         let removed = certificates.find(|name| store.item(ItemKind::Secret, name).is_none());
         let circle = control::needs_in_a_circle(store, &spec)
             .filter(|way| way.iter().filter_map(|name| store.service_by_name(name)).any(stays));
-        let why = (removed.map(|name| format!("the certificate of its port, secret {name}, was removed")))
+        let why = (removed.map(|name| message!(CertificateRemoved { name })))
             .or_else(|| {
                 Some(control::host_port_clashes_with(store, Some(service), &spec, stays).pop()?.message)
             })
@@ -211,20 +200,20 @@ impl Manager {
                     .ports
                     .iter()
                     .find_map(|port| Some((port, others().find(|other| has(other, port))?)))?;
-                Some(format!(
-                    "port {} is published by service {} by now, and port {} leads to {}",
-                    port.published, other.spec.name, kept.published, kept.target
-                ))
+                Some(message!(PortTakenSince {
+                    port: port.published,
+                    service: other.spec.name,
+                    kept: kept.published,
+                    target: kept.target
+                }))
             })
             .or_else(|| {
                 let has_several = matches!(service.spec.mode, Mode::Replicated(2..));
-                (has_several && spec.failover.is_some()).then(|| Failover::NEEDS_ONE_REPLICA.to_owned())
+                (has_several && spec.failover.is_some()).then(|| message!(FailoverNeedsOneReplica))
             })
             .or_else(|| control::excludes_home(store, service, &spec))
-            .or_else(|| Some(format!("it would wait for itself, by {}", circle?.join(", "))))?;
-        Some(format!(
-            "that release cannot come back as it was: {why}. Declare what is to come back with orchctl service update"
-        ))
+            .or_else(|| Some(message!(WouldWaitForItself { cycle: circle?.join(", ") })))?;
+        Some(message!(ReleaseCannotReturn { why }))
     }
 
     pub(crate) fn steer(
@@ -252,7 +241,7 @@ impl Manager {
     ) -> Result<(), ApiError> {
         let frozen = nodes.find(|node| self.is_frozen(*node));
         match frozen.and_then(|node| control::frozen_sentence(&self.present(), node)) {
-            Some(why) => Err(ApiError::new(ErrorCode::Frozen, format!("it would disturb {why}. {hint}"))),
+            Some(why) => Err(ApiError::new(ErrorCode::Frozen, message!(FrozenRefusal { why, hint }))),
             None => Ok(()),
         }
     }
@@ -261,11 +250,11 @@ impl Manager {
     /// The service would wait for itself, or for a lease that its own predecessor holds.
     pub(crate) fn check_startable(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
         if let Some(way) = control::needs_in_a_circle(&self.store, spec) {
-            let message = format!("needs: \"{}\" would wait for itself, by {}", spec.name, way.join(", "));
+            let message = message!(DependencyCycle { name: spec.name, cycle: way.join(", ") });
             return Err(ApiError::new(ErrorCode::Invalid, message));
         }
         if spec.update.order == UpdateOrder::StartFirst && spec.template.container.lease.is_some() {
-            let message = "update.order: start-first: the old and the new container would have the lease at once; write auto or stop-first";
+            let message = message!(StartFirstWithLease);
             return Err(ApiError::new(ErrorCode::Invalid, message));
         }
         Ok(())
@@ -289,20 +278,23 @@ pub(crate) fn may_skip(service: &Service) -> bool {
 }
 
 /// Who, what and since when.
-fn busy(store: &Store, service: &Service) -> String {
+fn busy(store: &Store, service: &Service) -> Message {
     let name = &service.spec.name;
     let number = service.template;
     let Some(release) = service.release(number) else {
-        return format!("service \"{name}\" is being updated to release {}", number.0);
+        return message!(ServiceBusyUpdating { name, release: number.0 });
     };
     let by = release.by.as_ref().map_or_else(String::new, |by| format!(" by {by}"));
     let job = if release.job.is_empty() { String::new() } else { format!(" ({})", release.job) };
     let state =
         control::frozen_behind(store, service).map_or("is under way".into(), |it| format!("waits for {it}"));
-    format!(
-        "service \"{name}\" is busy: release {} with {} came{by}{job} {} s ago and {state}",
-        number.0,
-        release.spec.template.container.image,
-        store.time().since(release.at).as_secs()
-    )
+    message!(ServiceBusy {
+        name,
+        release: number.0,
+        image: release.spec.template.container.image,
+        by,
+        job,
+        seconds: store.time().since(release.at).as_secs(),
+        state
+    })
 }

@@ -3,6 +3,7 @@
 use model::{
     command::Command,
     id::NodeId,
+    legacy, message,
     node::Facts,
     session::{AgentMessage, ManagerMessage, TaskReport},
     task::Observed,
@@ -18,12 +19,14 @@ const MAX_REPORTS: usize = 512 << 10;
 fn bytes_of(observed: &Observed) -> usize {
     const NUMBERS: usize = 64;
     let exits = observed.exit.as_deref().into_iter().chain(observed.attempts.iter().map(|it| &it.exit));
-    let texts = [&*observed.container, &observed.image, &observed.message].into_iter();
-    let texts =
-        texts.chain(observed.attempts.iter().map(|it| &*it.container)).chain(exits.map(|it| &*it.message));
+    let messages = exits.map(|exit| &exit.message).chain([&observed.message]);
+    let texts = [&*observed.container, &observed.image]
+        .into_iter()
+        .chain(observed.attempts.iter().map(|it| &*it.container));
     let storage = observed.storage.iter();
     let mounts = storage.flat_map(|it| it.volumes.keys().chain(it.volumes.values()).chain(&it.network));
     texts.chain(mounts.map(String::as_str)).map(|text| text.len() + NUMBERS).sum::<usize>()
+        + messages.map(|message| message.size() + NUMBERS).sum::<usize>()
         + (observed.ports.len() + observed.addresses.len()) * NUMBERS
 }
 
@@ -61,7 +64,10 @@ impl Manager {
                 self.on_image_resolved(Some(connection), &image, outcome)
             }
             AgentMessage::PullWish { pull, image } => self.on_pull_wish(connection, node, pull, &image),
-            AgentMessage::Fetched { fetch, outcome } => self.on_fetched(node, fetch, outcome),
+            AgentMessage::Fetched { fetch, outcome, why } => {
+                let reason = |words: String| why.some().cloned().unwrap_or_else(|| legacy::translate(&words));
+                self.on_fetched(node, fetch, outcome.map_err(reason));
+            }
             AgentMessage::FetchDelayed { fetch, why } => self.on_fetch_delayed(node, fetch, why),
             AgentMessage::PullEnded { pull, came } => self.on_pull_ended(node, pull, came),
             AgentMessage::Pong => self.refuse_rival(node),
@@ -124,9 +130,7 @@ impl Manager {
         // It would get what constraints bind to that name, with its secrets.
         if facts.hostname != known.hostname && self.store.nodes_by_name(&facts.hostname).next().is_some() {
             let taken = std::mem::replace(&mut facts.hostname, known.hostname.clone());
-            facts.problems.push(format!(
-                "it calls itself {taken}, as another node does; restart its agent once that is removed"
-            ));
+            facts.problems.push(message!(HostnameTaken { taken }));
         }
         self.sessions.withheld_volume_options.remove(&node);
         // An older manager would skip the field, and hold another state than the leader.

@@ -12,7 +12,9 @@ use model::{
     hash::Fnv,
     id::{NodeId, UserId},
     login::LoginMethod,
+    message,
     restore::CONFIRM_COMMAND,
+    status::Message,
     time::ClusterTime,
 };
 use serde::{Deserialize, Serialize};
@@ -108,12 +110,8 @@ pub(crate) fn has_any(store: &Store) -> bool {
             && store.login_methods().is_empty())
 }
 
-pub(crate) fn unchecked_message() -> String {
-    format!(
-        "no node has reported yet which users and tokens were revoked after the restored state. Wait for a \
-         node, or remove the revoked ones yourself (orchctl user ls, deploy-token ls, deploy-binding ls, \
-         login-method ls) and run as root on a manager: {CONFIRM_COMMAND} --keep-credentials"
-    )
+pub(crate) fn unchecked_message() -> Message {
+    message!(CredentialsUnchecked { command: CONFIRM_COMMAND })
 }
 
 fn is_init_revoked(store: &Store) -> bool {

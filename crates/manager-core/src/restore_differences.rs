@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use model::{
     audit::{MAX_TEXT, cut},
     id::NodeId,
+    message,
     printable::on_one_line,
     request::Waiting,
     restore::{CONFIRM_COMMAND, RunningTask},
+    status::{Message, SubjectKind},
     task::Task,
 };
 use store::Store;
@@ -28,13 +30,10 @@ impl NodeReport {
         Self { hostname: hello.facts.hostname.clone(), tasks: hello.running.clone() }
     }
 
-    fn differences(&self, store: &Store, node: NodeId) -> BTreeSet<String> {
+    fn differences(&self, store: &Store, node: NodeId) -> BTreeSet<Message> {
         let host = &self.hostname;
         if store.node(node).is_none() {
-            return [format!(
-                "node {host} is not in the restored state: its containers keep running; join it again"
-            )]
-            .into();
+            return [message!(RestoreNodeUnknown { node: host })].into();
         }
         let is_wanted = |task: &&Task| task.desired.has_container() && !task.observed.state.is_terminal();
         let wanted: BTreeSet<_> = store.tasks_on_node(node).filter(is_wanted).map(|task| task.id).collect();
@@ -42,43 +41,31 @@ impl NodeReport {
         let is_missing = |task: &&Task| self.tasks.iter().all(|running| running.task != task.id);
         let missing = store.tasks_on_node(node).filter(is_wanted).filter(is_missing);
         let missing = missing.filter_map(|task| Some(&store.service(task.service)?.spec.name));
-        let started = missing.filter(|name| extra.iter().all(|task| task.service != **name)).map(|name| {
-            format!(
-                "service {name}: the restored state has a replica on node {host} that no longer runs there"
-            )
-        });
+        let started = missing
+            .filter(|name| extra.iter().all(|task| task.service != **name))
+            .map(|name| message!(RestoreReplicaGone { name, node: host }));
         extra.iter().map(|task| describe_extra(store, task, host)).chain(started).collect()
     }
 }
 
 /// Describes a task that runs although the restored state does not want it there.
-fn describe_extra(store: &Store, task: &RunningTask, host: &str) -> String {
+fn describe_extra(store: &Store, task: &RunningTask, host: &str) -> Message {
     let [name, image] = [&task.service, &task.image].map(|text| on_one_line(&cut(text, MAX_TEXT)));
-    let running = format!("service {name}: node {host} runs release {} ({image})", task.release.0);
+    let running = message!(RestoreNodeRuns { name, node: host, release: task.release.0, image });
     let Some(service) = store.service_by_name(&task.service).filter(|service| !service.removing) else {
-        return format!(
-            "{running}, but the restored state has no such service; confirming removes its containers"
-        );
+        return message!(RestoreServiceUnknown { running });
     };
     let restored = &service.spec.template.container.image;
     if (service.template, restored) == (task.release, &task.image) {
-        return format!("{running} in a replica that the restored state does not have; confirming stops it");
+        return message!(RestoreReplicaUnknown { running });
     }
-    format!(
-        "{running}, but the restored state has release {} ({restored}); confirming stops it",
-        service.template.0
-    )
+    message!(RestoreReleaseDiffers { running, release: service.template.0, restored })
 }
 
 impl Manager {
     /// The notice of a pending restore, for `status` and `why`.
-    pub(crate) fn restore_notice(&self) -> Option<String> {
-        self.is_restore_pending().then(|| {
-            format!(
-                "the managers were restored to an older state and start, stop and remove nothing; services with a \
-                 lease are stopped. Review the differences in orchctl status, then run: {CONFIRM_COMMAND}"
-            )
-        })
+    pub(crate) fn restore_notice(&self) -> Option<Message> {
+        self.is_restore_pending().then(|| message!(RestorePending { command: CONFIRM_COMMAND }))
     }
 
     /// The notice of a pending restore, followed by the differences as far as this manager knows them.
@@ -96,24 +83,19 @@ impl Manager {
         let disabled = store.users().iter().filter(|user| user.disabled && user.changed > since);
         lines.extend(disabled.map(|user| {
             let name = &user.spec.name;
-            format!("user {name} lost access after the restored state and is disabled; to undo: orchctl user update {name} --enable")
+            message!(RestoreUserDisabled { name })
         }));
         if let Some(reports) = self.lead.as_ref().map(|lead| &lead.restore.reports) {
             let differences = reports.iter().flat_map(|(node, report)| report.differences(store, *node));
             lines.extend(differences.collect::<BTreeSet<_>>());
             let absent = store.nodes().filter(|node| !reports.contains_key(&node.id));
-            lines.extend(absent.map(|node| {
-                format!(
-                    "node {} has not connected since the restore; its differences are unknown",
-                    node.facts.hostname
-                )
-            }));
+            lines.extend(absent.map(|node| message!(RestoreNodeAbsent { node: node.facts.hostname })));
         }
         if lines.len() > MAX_LISTED {
             let more = lines.split_off(MAX_LISTED).len();
-            lines.push(format!("{more} further differences"));
+            lines.push(message!(RestoreMoreDifferences { more }));
         }
-        let waiting = |why| Waiting::new(Waiting::RESTORE.into(), why, since);
+        let waiting = |why| Waiting::new(SubjectKind::Cluster.named(Waiting::RESTORE), why, since);
         let notice = Waiting { stops_changes: true, ..waiting(notice) };
         [notice].into_iter().chain(lines.into_iter().map(waiting)).collect()
     }

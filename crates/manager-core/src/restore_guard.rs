@@ -16,8 +16,10 @@ use model::{
     command::{Command, RestoreStep},
     id::NodeId,
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, Request},
     restore::{CONFIRM_COMMAND, Checkpoint, PendingRestore},
+    status::Message,
 };
 
 use crate::{
@@ -131,9 +133,9 @@ impl Manager {
         caller: &Identity,
         keep_credentials: bool,
     ) -> Result<Command, ApiError> {
-        let conflict = |message: String| Err(ApiError::new(ErrorCode::Conflict, message));
+        let conflict = |message: Message| Err(ApiError::new(ErrorCode::Conflict, message));
         let Some(pending) = self.pending_restore() else {
-            return conflict("no restore is waiting for confirmation".into());
+            return conflict(message!(NoRestorePending));
         };
         // A user cannot vouch for credentials that may include their own.
         let is_vouched_for = keep_credentials && matches!(caller, Identity::Operator { .. });
@@ -175,10 +177,7 @@ impl Manager {
         if is_allowed {
             return Ok(());
         }
-        let message = format!(
-            "the managers were restored to an older state and refuse this request until an admin has run \
-             `{CONFIRM_COMMAND}`"
-        );
+        let message = message!(RefusedDuringRestore { command: CONFIRM_COMMAND });
         Err(ApiError::new(ErrorCode::Conflict, message))
     }
 }

@@ -9,6 +9,7 @@ use model::{
     cluster::{Cluster, Object},
     command::Command,
     login::{LoginMethod, LoginMethodSpec, Password},
+    message,
     registry::{Login, LoginKind, RegistrySpec, SealedLogin},
     request::{ApiError, ErrorCode},
     sealed::{Clear, KeyId, LoginAt, Sealed},
@@ -32,7 +33,7 @@ pub fn authority_key(cluster: &Cluster, ring: &Keyring) -> Result<Clear, SealErr
 
 fn without_key(what: &str, error: SealError) -> ApiError {
     let waits = "it asks the other managers for it; `orchctl secret keys` says what it waits for";
-    ApiError::new(ErrorCode::Unavailable, format!("{what}: {error}; {waits}"))
+    ApiError::new(ErrorCode::Unavailable, message!(DataKeyMissing { what, error, waits }))
 }
 
 fn authority_place(cluster: model::id::ClusterId, certificate: &str) -> Place<'_> {
@@ -45,7 +46,7 @@ impl Manager {
     /// # Errors
     /// Unavailable: there is no cluster yet, or this manager does not have the data key yet.
     pub fn authority_key(&self) -> Result<Clear, ApiError> {
-        let none = || ApiError::new(ErrorCode::Unavailable, "there is no cluster yet");
+        let none = || ApiError::new(ErrorCode::Unavailable, message!(NotBootstrapped));
         let cluster = self.store.cluster().ok_or_else(none)?;
         let lacking =
             |error| without_key("the authority's key cannot be opened, so that nothing is issued", error);
@@ -83,12 +84,12 @@ impl Manager {
             let known = self.store.registries().iter().find(|known| known.spec.host == spec.host);
             let known = known.filter(|known| known.spec.login_kind() == Some(kind));
             let known = known.ok_or_else(|| {
-                let message = "the cluster keeps no such login of this registry: write it with its secret";
+                let message = message!(RegistryLoginUnknown);
                 ApiError::from(vec![Problem { path: "login".into(), message: message.into() }])
             })?;
             // Whoever does not know the password must not lay it open.
             if spec.plain_http && !known.spec.plain_http {
-                let message = "it would be sent unencrypted from now on: write it with its secret";
+                let message = message!(RegistryLoginUnencrypted);
                 return Err(vec![Problem { path: "login".into(), message: message.into() }].into());
             }
             (spec.login, spec.sealed) = (known.spec.login.clone(), known.spec.sealed.clone());

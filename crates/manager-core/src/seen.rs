@@ -11,6 +11,7 @@ use std::{
 use model::{
     command::Command,
     id::{NodeId, ServiceId, TaskId},
+    message,
     node::{Node, NodeState},
     service::{Rollout, RolloutState, Service, Share, Slot},
     session::Seen,
@@ -245,6 +246,6 @@ fn judge(
     }
     let others =
         if failed > 0 { format!(", and {failed} of {of_old} of the release before") } else { String::new() };
-    let message = format!("routers saw {failures} of {requests} requests fail{others}");
+    let message = message!(RequestsFailed { failures, requests, others });
     Some(Command::NoteFault { task: task.id, release: rollout.target, message })
 }

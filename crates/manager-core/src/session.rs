@@ -9,17 +9,21 @@
 //! lies on a disk tells them apart, so the older one is asked whether it is there: while it
 //! answers, the newcomer is refused.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use model::{
     command::{Answer, Command, Rejection},
     id::{NodeId, TaskId},
     identity::Identity,
+    message,
     node::{Facts, Incarnation, Node, NodeState},
     request::Waiting,
     restore::{Checkpoint, RunningTask},
     session::{AgentMessage, Fence, ManagerAddress, ManagerMessage, PROTOCOL, TaskReport},
+    status::SubjectKind,
     task::Observed,
     time::{Instant, WallTime},
 };
@@ -465,14 +469,9 @@ impl Manager {
         let lately = self.sessions.doubles.iter().filter(|(_, double)| now.since(double.last) < RIVAL_GONE);
         let waiting = |(node, double): (&NodeId, &Double)| {
             let name = &self.store.node(*node)?.facts.hostname;
-            let why = format!(
-                "another machine, {}, {} and is refused. There: orch-agent leave, then orch-agent join \
-                 with a fresh token",
-                double.hostname,
-                Waiting::HAS_COPY
-            );
+            let why = message!(IdentityCopied { hostname: double.hostname });
             let since = self.time_before(now.since(double.since));
-            Some(Waiting::new(format!("node {name}"), why, since))
+            Some(Waiting::new(SubjectKind::Node.named(name), why, since))
         };
         lately.filter_map(waiting).collect()
     }
@@ -496,13 +495,9 @@ impl Manager {
             true => ("ahead of", "a backup from before that time ends it"),
             false => ("behind", "stopping all managers together ends it"),
         };
-        let why = format!(
-            "it is {} s {side} the clock of manager {}, and crons and freezes go by it. If that clock is \
-             right, it takes ten times as long to make up for this; {remedy}",
-            off.as_secs(),
-            self.config.name
-        );
-        Some(Waiting::new("cluster time".into(), why, since))
+        let why =
+            message!(ClusterTimeOff { seconds: off.as_secs(), side, manager: self.config.name, remedy });
+        Some(Waiting::new(SubjectKind::Cluster.named("cluster time"), why, since))
     }
 
     /// Nodes whose clocks are wrong, for the status.
@@ -510,15 +505,13 @@ impl Manager {
         let waiting = |session: &Session| {
             let (ClockError { off, is_ahead }, since) = session.clock?;
             let name = &self.store.node(session.node)?.facts.hostname;
-            let why = format!(
-                "its clock is {} s {} that of manager {}: have both set by NTP (chronyc tracking). Certificates are refused there \
-                 that are valid, and times in logs are wrong",
-                off.as_secs(),
-                if is_ahead { "ahead of" } else { "behind" },
-                self.config.name
-            );
+            let why = message!(NodeClockOff {
+                seconds: off.as_secs(),
+                side: if is_ahead { "ahead of" } else { "behind" },
+                manager: self.config.name
+            });
             let since = self.time_before(self.now.mono.since(since));
-            Some(Waiting::new(format!("node {name}"), why, since))
+            Some(Waiting::new(SubjectKind::Node.named(name), why, since))
         };
         self.sessions.by_connection.values().filter_map(waiting).collect()
     }

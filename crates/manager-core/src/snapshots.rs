@@ -3,7 +3,11 @@
 
 use bytes::Bytes;
 use consensus::{MAX_SNAPSHOT, SnapshotMeta};
-use model::request::{ApiError, ErrorCode, Request, Waiting};
+use model::{
+    message,
+    request::{ApiError, ErrorCode, Request, Waiting},
+    status::SubjectKind,
+};
 
 use crate::{Action, Manager, SpaceState, records};
 
@@ -83,13 +87,8 @@ impl Manager {
     pub(crate) fn state_waits(&self) -> Option<Waiting> {
         let size = self.snapshots.size;
         (size >= LARGE).then(|| {
-            let why = format!(
-                "{} MB of declarations, secrets and history, and from {} on nothing new is taken: remove services that nobody needs, or bound \
-                 them with a quota (orchctl policy set --quota-state)",
-                size >> 20,
-                FULL >> 20
-            );
-            Waiting::new("cluster state".into(), why, self.store.time())
+            let why = message!(StateLarge { megabytes: size >> 20, max_megabytes: FULL >> 20 });
+            Waiting::new(SubjectKind::Cluster.named("cluster state"), why, self.store.time())
         })
     }
 
@@ -106,8 +105,7 @@ impl Manager {
         if !adds || self.snapshots.size < FULL {
             return Ok(());
         }
-        let message =
-            format!("the cluster's state has {} MB, and nothing new is taken: remove something", FULL >> 20);
+        let message = message!(StateFull { megabytes: FULL >> 20 });
         Err(ApiError::new(ErrorCode::Exhausted, message))
     }
 }

@@ -3,6 +3,7 @@
 //! the service's nodes is asked, and the deployment waits for it as briefly as for a registry.
 
 use model::{
+    message,
     registry::{names_contents, tells_registry},
     request::{ApiError, Request},
     service::{ImagePin, Mode, Service},
@@ -37,10 +38,7 @@ impl Manager {
             None => {
                 let why = registries.and_then(|said| said.doubt(image, self.now.mono));
                 let why = why.unwrap_or("no node is connected that could be asked");
-                let message = format!(
-                    "service \"{}\" has {image}, and nobody can say what that means now: {why}; name the image by its digest, or try again",
-                    service.spec.name
-                );
+                let message = message!(TagUnresolved { service: service.spec.name, image, detail: why });
                 Err(vec![Problem { path: "image".into(), message }].into())
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{container::Mount, service::ServiceSpec};
+use model::{container::Mount, message, service::ServiceSpec, status::Message};
 use store::Store;
 
 /// The volumes that services and crons write to and that were never backed up, by name.
@@ -13,11 +13,9 @@ pub(crate) fn volumes_without_backup(store: &Store) -> Vec<String> {
 }
 
 /// A sentence for each such volume of one service, for `why`.
-pub(crate) fn explain_missing_backups(store: &Store, reference: &str) -> Vec<String> {
+pub(crate) fn explain_missing_backups(store: &Store, reference: &str) -> Vec<Message> {
     let spec = store.resolve_service(reference).ok().map(|service| &*service.spec);
-    let sentence = |name| {
-        format!("volume {name} has no backup; schedule one: orchctl volume set {name} --backup SCHEDULE")
-    };
+    let sentence = |name| message!(NoBackup { volume: name });
     without_backup(store, spec.into_iter()).into_iter().map(sentence).collect()
 }
 

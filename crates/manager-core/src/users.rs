@@ -12,6 +12,7 @@ use model::{
     id::UserId,
     identity::Identity,
     login::{Provider, SEPARATOR, user_name},
+    message,
     request::{ApiError, ErrorCode, Request, Response},
     share::{Resource, ResourceKind},
 };
@@ -27,8 +28,7 @@ use crate::{
 /// The caller would revoke its own certificate. Requiring another admin proves that one can log in.
 pub(crate) fn revoke_init_certificate(caller: &Identity) -> Result<Command, ApiError> {
     if caller.is_init_admin() {
-        let message = "the certificate of orch-manager init cannot revoke itself; create an admin (orchctl user \
-                       create NAME --role admin) and run this command with that user's context";
+        let message = message!(InitCannotRevokeItself);
         return Err(ApiError::new(ErrorCode::Conflict, message));
     }
     Ok(Command::RevokeInitCertificate)
@@ -49,7 +49,8 @@ impl Manager {
             Provider::Ldap(_) => user.to_ascii_lowercase(),
             Provider::Oidc(_) => user.to_owned(),
         };
-        let name = user_name(method, &user).map_err(|why| ApiError::new(ErrorCode::Invalid, why))?;
+        let name = user_name(method, &user)
+            .map_err(|why| ApiError::new(ErrorCode::Invalid, message!(UserNameInvalid { detail: why })))?;
         Ok(Command::DisableLogin { id: UserId(self.next_id()), method: method.to_owned(), name })
     }
 
@@ -67,7 +68,7 @@ impl Manager {
     ) -> Result<Issue, ApiError> {
         let user = self.store.resolve_user(reference)?;
         if user.disabled {
-            let message = format!("user {} is disabled: enable it first", user.spec.name);
+            let message = message!(UserIsDisabled { user: user.spec.name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         self.may_renew(&user.identity())?;
@@ -79,10 +80,7 @@ impl Manager {
     pub(crate) fn may_renew(&self, identity: &Identity) -> Result<(), ApiError> {
         let Identity::User { id, name } = identity else { return Ok(()) };
         let Some(origin) = self.store.user(*id).and_then(|user| user.origin.as_ref()) else { return Ok(()) };
-        let message = format!(
-            "user {name} came by login method \"{}\": another certificate takes another login, orchctl login",
-            origin.method
-        );
+        let message = message!(UserCameByLogin { name, method: origin.method });
         Err(ApiError::new(ErrorCode::Conflict, message))
     }
 
@@ -146,7 +144,7 @@ impl Manager {
         if !self.proposals.any(changing) {
             return Ok(());
         }
-        let message = format!("the roles of user {name} are being changed at this moment: ask again");
+        let message = message!(RolesBeingChanged { name });
         Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
@@ -159,7 +157,7 @@ impl Manager {
             && !self.store.has_dashboard_session(identity, digest, self.cluster_time())
         {
             // Not found, so that a manager that lags behind asks the leader.
-            return Err(ApiError::new(ErrorCode::NotFound, "dashboard session not found"));
+            return Err(ApiError::new(ErrorCode::NotFound, message!(DashboardSessionNotFound)));
         }
         let grant = match identity {
             Identity::Deployer { id, .. } => self.store.deploy_token(*id),

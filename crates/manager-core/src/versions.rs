@@ -12,6 +12,7 @@ use model::{
     cluster::Member,
     exec::Work,
     identity::{Identity, JoinRole},
+    message,
     request::{ApiError, ErrorCode, JoinRequest, Request},
     version::{self, OLDEST_SUPPORTED},
     volume::DataTask,
@@ -38,11 +39,11 @@ impl Manager {
         let Some(member) = self.member_of_other_version().filter(|_| pauses_during_upgrade(ask)) else {
             return Ok(());
         };
-        let message = format!(
-            "changes are paused until all managers are upgraded: manager {} has version {}, the leader has {}. \
-             Finish the upgrade (orchctl upgrade) and retry",
-            member.name, member.version, self.config.version
-        );
+        let message = message!(UpgradeInProgress {
+            manager: member.name,
+            version: member.version,
+            leader_version: self.config.version
+        });
         Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
@@ -80,10 +81,11 @@ impl Manager {
             JoinRole::Agent => "orch-agent",
             JoinRole::Manager => "orch-manager",
         };
-        let message = format!(
-            "{program} {} is not supported; install version {} and join again",
-            join.facts.agent, self.config.version
-        );
+        let message = message!(JoinerVersionRefused {
+            program,
+            version: join.facts.agent,
+            wanted: self.config.version
+        });
         Err(ApiError::new(ErrorCode::Invalid, message))
     }
 

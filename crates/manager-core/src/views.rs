@@ -13,6 +13,7 @@ use model::{
     command::Rejection,
     id::{MemberId, NodeId, TaskId},
     identity::Identity,
+    message,
     node::NodeState,
     request::{
         ApiError, ClusterStatus, EndpointRow, EndpointsView, ErrorCode, LogSource, MemberStatus, Request,
@@ -20,6 +21,7 @@ use model::{
     },
     service::Service,
     session::{LogOptions, ManagerMessage},
+    status::{Message, SubjectKind},
     task::Task,
 };
 
@@ -56,7 +58,7 @@ impl Manager {
             Request::GetAuthority => Response::Authority(Box::new(self.authority_view()?)),
             // Changes, and what is answered with more than the state.
             _ => {
-                return Err(ApiError::new(ErrorCode::Internal, "this request has no view"));
+                return Err(ApiError::internal("this request has no view"));
             }
         })
     }
@@ -66,28 +68,21 @@ impl Manager {
     }
 
     /// Of a service: what its clients were not given, because it took too long or nothing answers.
-    pub(crate) fn failed_requests(&self, reference: &str) -> Vec<String> {
+    pub(crate) fn failed_requests(&self, reference: &str) -> Vec<Message> {
         let Ok(service) = self.store.resolve_service(reference) else { return Vec::new() };
         let late: u64 = self.store.replicas_of_service(service.id).map(|task| self.late(task.id)).sum();
-        let sentence = format!(
-            "{late} requests were given up because no answer had begun in time; the published port's timeout= sets how long that is"
-        );
+        let sentence = message!(RequestsTimedOut { late });
         (late > 0).then_some(sentence).into_iter().chain(self.never_answered(service, 1)).collect()
     }
 
     /// That at least so many requests failed at replicas that have answered none well.
-    fn never_answered(&self, service: &Service, at_least: u64) -> Option<String> {
+    fn never_answered(&self, service: &Service, at_least: u64) -> Option<Message> {
         let failed: u64 = self.store.replicas_of_service(service.id).map(|task| self.all_failed(task)).sum();
         let targets: BTreeSet<String> =
             service.spec.ports.iter().map(|port| port.target.to_string()).collect();
         let targets: Vec<String> = targets.into_iter().collect();
-        (failed >= at_least && !targets.is_empty()).then(|| {
-            format!(
-                "traffic: {failed} requests failed at replicas that have answered none well; does its program listen on \
-                 port {}, and not on 127.0.0.1 alone?",
-                targets.join(", ")
-            )
-        })
+        (failed >= at_least && !targets.is_empty())
+            .then(|| message!(NoRequestAnswered { failed, ports: targets.join(", ") }))
     }
 
     fn all_failed(&self, task: &Task) -> u64 {
@@ -103,7 +98,7 @@ impl Manager {
             let fails = |task: &Task| task.observed.is_healthy() && self.all_failed(task) > 0;
             let is_useless = active().next().is_some() && active().all(fails);
             let why = self.never_answered(service, FEW).filter(|_| is_useless)?;
-            Some(Waiting::new(format!("service {}", service.spec.name), why, service.updated))
+            Some(Waiting::new(control::subject(service), why, service.updated))
         };
         services.into_iter().filter_map(|id| waiting(self.store.service(id)?)).collect()
     }
@@ -134,6 +129,7 @@ impl Manager {
                 .collect(),
             endpoints: rows.collect(),
             ingress: ingress.map(|node| (node.facts.hostname.clone(), node.facts.mesh.clone())).collect(),
+            problems: control::problems_on_nodes(&self.store, service),
             behind: self.routers_behind(),
         }
     }
@@ -169,10 +165,7 @@ impl Manager {
     /// Without what it takes all tasks or services to say: a [`Listing`](crate::Listing) adds that.
     pub(crate) fn cluster_status(&self) -> Result<ClusterStatus, ApiError> {
         let Some(cluster) = self.store.cluster() else {
-            return Err(ApiError::new(
-                ErrorCode::Unavailable,
-                "this manager has not received the cluster's state yet",
-            ));
+            return Err(ApiError::new(ErrorCode::Unavailable, message!(StateNotReceived)));
         };
         let nodes = self.store.nodes();
         let ready = nodes.filter(|node| node.state == NodeState::Ready).count();
@@ -200,20 +193,20 @@ impl Manager {
     /// What waits for people among the managers themselves.
     fn managers_waiting(&self) -> Vec<Waiting> {
         let newest = self.store.members().map(|member| member.joined).max().unwrap_or_default();
-        let waiting = |what: &str, why: String| Waiting::new(what.into(), why, newest);
+        let waiting = |part: &str, why| Waiting::new(SubjectKind::Cluster.named(part), why, newest);
         let mut list = self.restore_waiting();
         list.extend(self.membership_advice().map(|why| waiting("managers", why)));
         list.extend(self.data_keys_wait().map(|why| waiting("secrets", why)));
         list.extend(self.rotation_waits());
         list.extend(self.state_waits());
         list.extend(self.backups_wait());
-        let rehearsal = "it was restored as a rehearsal: it backs up no volume and orders no certificate";
-        list.extend(self.store.is_rehearsal().then(|| waiting("cluster", rehearsal.into())));
+        let rehearsal = message!(Rehearsal);
+        list.extend(self.store.is_rehearsal().then(|| waiting("cluster", rehearsal)));
         list.extend(self.logins_waiting());
         list.extend(self.registries_waiting());
         list.extend(self.joiner_views().into_iter().map(|view| {
-            let why = format!("it waits to be approved: orchctl manager approve {}", view.name);
-            Waiting::new(format!("manager {}", view.name), why, view.since)
+            let why = message!(JoinerWaits { name: view.name });
+            Waiting::new(SubjectKind::Manager.named(&view.name), why, view.since)
         }));
         if self.node.role() == Role::Leader {
             let silent = self.member_rows().into_iter().filter(|row| !row.reachable);
@@ -222,12 +215,11 @@ impl Manager {
                 let since = self.time_before(self.silent_for(id));
                 let is_new = since < joined;
                 let start = if is_new { " It has joined, and may not be started yet." } else { "" };
-                let disk = self.disks.last_word_of(id).map(|it| format!(" It last said that {}.", it.words()));
+                let disk =
+                    self.disks.last_word_of(id).map(|it| format!(" It last said that {}.", it.words()));
                 let disk = disk.unwrap_or_default();
-                let why = format!(
-                    "it cannot be reached at {address}.{start}{disk} If it is gone for good: orchctl manager rm {id}"
-                );
-                Waiting::new(format!("manager {name}"), why, since.max(joined))
+                let why = message!(ManagerUnreachable { address, start, disk, id });
+                Waiting::new(SubjectKind::Manager.named(name), why, since.max(joined))
             }));
         }
         list.extend(self.disks_waiting());
@@ -249,8 +241,7 @@ impl Manager {
         }
         let tasks = self.tasks_with_logs(of)?;
         if tasks.len() > MAX_LOG_STREAMS {
-            let message =
-                format!("\"{of}\" has {} tasks; logs of at most {MAX_LOG_STREAMS} at once", tasks.len());
+            let message = message!(TooManyTasksForLogs { of, tasks: tasks.len(), max: MAX_LOG_STREAMS });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         self.have_reconnected(tasks.iter().filter_map(|task| task.node))?;
@@ -293,10 +284,7 @@ impl Manager {
         // Some have no node yet, and ended jobs outlast theirs.
         by_node.retain(|node, _| self.store.node(*node).is_some());
         if by_node.len() > MAX_LOG_STREAMS {
-            let message = format!(
-                "the tasks are on {} nodes, of which {MAX_LOG_STREAMS} can be asked at once: name a service",
-                by_node.len()
-            );
+            let message = message!(TooManyNodesForStats { nodes: by_node.len(), max: MAX_LOG_STREAMS });
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         self.have_reconnected(by_node.keys().copied())?;

@@ -3,8 +3,10 @@
 use model::{
     container::{Mount, MountSource},
     id::NodeId,
+    message,
     request::ApiError,
     service::ServiceSpec,
+    status::Message,
     validate::Problem,
     volume_copy::{CopyState, confirm_command},
 };
@@ -73,7 +75,7 @@ impl Manager {
         }
     }
 
-    fn unconfirmed_replacement(&self, owner: &str, before: &Mount, after: &Mount) -> Option<String> {
+    fn unconfirmed_replacement(&self, owner: &str, before: &Mount, after: &Mount) -> Option<Message> {
         let store = &self.store;
         let (volume, effect) = match (&before.source, &after.source) {
             (_, MountSource::Volume(name)) => {
@@ -94,22 +96,20 @@ impl Manager {
         }
         let node = self.node_name(self.node_with_data(owner, before)?);
         let (left, taken) = (describe(&before.source)?, describe(&after.source)?);
-        Some(format!(
-            "{taken} would replace {left} at {}, but {effect}; keep {left}, or confirm a fresh start and retry: {}",
-            after.target,
-            confirm_command(volume, if node.is_empty() { "NODE" } else { &node })
-        ))
+        Some(message!(VolumeReplaced {
+            taken,
+            left,
+            target: after.target,
+            effect,
+            command: confirm_command(volume, if node.is_empty() { "NODE" } else { &node })
+        }))
     }
 
-    fn anonymous_replacement(&self, owner: &str, before: &Mount, after: &Mount) -> Option<String> {
+    fn anonymous_replacement(&self, owner: &str, before: &Mount, after: &Mount) -> Option<Message> {
         let has_data = before.writable_path().is_some() || (before.is_remote_share() && !before.read_only);
         self.node_with_data(owner, before).filter(|_| has_data && after.source == MountSource::Anonymous)?;
         let left = describe(&before.source)?;
-        Some(format!(
-            "an empty anonymous volume would replace {left} at {}; keep {left}, or confirm a fresh start with \
-             --movable (in a Compose file: x-orch.movable)",
-            after.target
-        ))
+        Some(message!(AnonymousVolumeReplaces { left, target: after.target }))
     }
 
     /// A node on which a mount has or had data; `None`: the mount was never used.

@@ -8,9 +8,11 @@ use model::{
     exec::{Exec, Work},
     id::{NodeId, TaskId},
     identity::Identity,
+    message,
     node::NodeClass,
     request::{ApiError, ErrorCode, ExecPlace},
     service::{Mode, Service, Slot},
+    status::Message,
     task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, Volume, VolumeSpec},
 };
@@ -18,7 +20,7 @@ use store::Owner;
 
 use crate::{Manager, admit::not_found, exec::Opening};
 
-fn conflict(message: String) -> ApiError {
+fn conflict(message: Message) -> ApiError {
     ApiError::new(ErrorCode::Conflict, message)
 }
 
@@ -45,20 +47,14 @@ impl Manager {
         mut exec: Box<Exec>,
     ) -> Result<Opening, ApiError> {
         let Work::Data(work) = &mut exec.work else {
-            return Err(ApiError::new(ErrorCode::Internal, "a command in a task was taken for a backup"));
+            return Err(ApiError::internal("a command in a task was taken for a backup"));
         };
         work.order = None;
         if work.task == DataTask::Backup && self.store.is_rehearsal() {
-            return Err(conflict(
-                "this cluster is a rehearsal: its snapshots would be taken for those of the real one".into(),
-            ));
+            return Err(conflict(message!(SnapshotOfRehearsal)));
         }
         if work.task == DataTask::Backup && work.node.is_none() && self.is_in_doubt(volume) {
-            return Err(conflict(format!(
-                "volume {volume} may have moved before the managers' restore or recovery, and an old copy would become \
-                 its newest snapshot; first name the node that has it (orchctl volume set-home {volume} NODE) and start \
-                 its service"
-            )));
+            return Err(conflict(message!(BackupHomeUnknown { volume })));
         }
         if let Some(plan) = self.plan(volume).filter(|_| work.task == DataTask::Backup && work.hook.is_none())
         {
@@ -74,8 +70,7 @@ impl Manager {
             Some(node) => self.store.resolve_node(node)?.id,
             // The one whose replica runs is the least likely to be meant.
             None if has_copies && is_restore => {
-                let message =
-                    format!("several nodes have their own volume \"{volume}\": say which with --to NODE");
+                let message = message!(RestoreTargetAmbiguous { volume });
                 return Err(conflict(message));
             }
             None => self.node_with(volume, work)?,
@@ -85,29 +80,21 @@ impl Manager {
         let is_of_copy = if is_restore { !self.store.has_home(volume) } else { self.may_have_copies(volume) };
         work.order.get_or_insert_default().copy = is_of_copy.then_some(on);
         if self.store.node(home.unwrap_or(on)).is_none() {
-            return Err(conflict(format!(
-                "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE. \
-                 A backup of files is restored before that, with --to NODE"
-            )));
+            return Err(conflict(message!(BackupHomeRemoved { volume })));
         }
         let node = self.node_name(on);
         if let Some(home) = home.filter(|home| *home != on) {
-            return Err(conflict(format!(
-                "volume \"{volume}\" is on node \"{}\": a snapshot of the copy on \"{node}\" would be taken for its newest one",
-                self.node_name(home)
-            )));
+            return Err(conflict(message!(BackupOfOtherCopy { volume, home: self.node_name(home), node })));
         }
         if self.agent_of(Some(on)).is_none() {
-            return Err(self.not_connected(Some(on), format!("node \"{node}\" is not connected")));
+            return Err(self.not_connected(Some(on), message!(NodeNotConnected { node })));
         }
         let moving = self.volume(volume).and_then(|volume| volume.spec.moving.as_deref());
         let moving = moving.filter(|moving| moving.is_under_way());
         let is_own = matches!(identity, Identity::Manager(_));
         if let Some(moving) = moving.filter(|_| !is_own && !work.task.is_read()) {
             let to = self.node_name(moving.to);
-            return Err(conflict(format!(
-                "volume {volume} is on its way to node {to}: ask when it is there"
-            )));
+            return Err(conflict(message!(VolumeInTransit { volume, to })));
         }
         if !is_own {
             self.has_volume_to_itself(volume, &work.task, on)?;
@@ -153,12 +140,12 @@ impl Manager {
         if matches!(task, DataTask::Restore { .. })
             && let Some(user) = self.runs_once(volume, on).or_else(|| self.migration_of(volume))
         {
-            return Err(conflict(format!("volume {volume}: {user}; restore it when that has ended")));
+            return Err(conflict(message!(RestoreBlocked { volume, detail: user })));
         }
         let is_scheduled = self.lead.as_ref().is_some_and(|lead| lead.volume_plans.is_running(volume));
         let schedule = format!("its schedule; {}", how_to_end_backup(volume));
         match self.execs.backing_up(volume).or(is_scheduled.then_some(&*schedule)).filter(|_| replaces) {
-            Some(whom) => Err(conflict(format!("volume {volume} is being backed up by {whom}"))),
+            Some(whom) => Err(conflict(message!(BackupInProgress { volume, whom }))),
             None => Ok(()),
         }
     }
@@ -201,7 +188,7 @@ impl Manager {
             let mut nodes = self.store.nodes().map(|node| node.id);
             return match (nodes.next(), nodes.next()) {
                 (Some(only), None) => Ok(only),
-                _ => Err(conflict("say on which node it is to be, with --node NODE".into())),
+                _ => Err(conflict(message!(NodeRequired))),
             };
         }
         let home = self.store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(volume));
@@ -230,14 +217,14 @@ impl Manager {
                 })
                 .map(|node| node.id);
             let coming = self.store.nodes().map(|node| node.id).find(|node| self.is_coming(*node));
-            let message = "no node is connected that could ask the repository";
-            return ready.ok_or_else(|| self.not_connected(coming, message.into()));
+            let message = message!(NoNodeForRepository);
+            return ready.ok_or_else(|| self.not_connected(coming, message));
         }
         match (nodes.len(), nodes.first()) {
             (1, Some(node)) => Ok(*node),
-            (0, _) if matches!(work.task, DataTask::Restore { .. }) => Err(conflict(format!(
-                "no node has volume \"{volume}\" now: say where it is to be with --to NODE"
-            ))),
+            (0, _) if matches!(work.task, DataTask::Restore { .. }) => {
+                Err(conflict(message!(RestoreTargetRequired { volume })))
+            }
             (0, _) => Err(not_found("volume", volume)),
             _ if work.task == DataTask::List => Ok(nodes.into_iter().find(is_ready).unwrap_or_default()),
             _ => {
@@ -253,7 +240,7 @@ impl Manager {
                         "name the one that is meant, or make it the home: orchctl volume set-home {volume} NODE"
                     ),
                 };
-                Err(conflict(format!("nodes {names} each have a volume \"{volume}\": {advice}")))
+                Err(conflict(message!(VolumeAmbiguous { names, volume, advice })))
             }
         }
     }
@@ -300,10 +287,7 @@ impl Manager {
                 }
                 Identity::Manager(_) => {
                     let user = &service.spec.name;
-                    return Err(conflict(format!(
-                        "its hook or verification runs in its owner, service {owner}, and only {user} runs with it; after a \
-                         renaming, apply `orchctl get volume {volume} -o yaml` with service: {user}"
-                    )));
+                    return Err(conflict(message!(HookOwnerAbsent { owner, user, volume })));
                 }
                 _ => self.may_run_hook(identity, &service.spec_with(task.template)),
             };
@@ -314,9 +298,7 @@ impl Manager {
         }
         Err(refusal.unwrap_or_else(|| {
             let node = self.node_name(on);
-            conflict(format!(
-                "no replica on node \"{node}\" runs with volume \"{volume}\", and a hook or a verification needs one: start it there. A backup can copy the files instead, with --files"
-            ))
+            conflict(message!(HookNeedsReplica { node, volume }))
         }))
     }
 
@@ -326,11 +308,7 @@ impl Manager {
         let owner = Owner { name: &volume.service, labels: &volume.labels };
         let is_foreign = |team: &&Scope| owner.is_in(team) && !Owner::of(&service.spec).is_in(team);
         self.store.teams().find(is_foreign).map_or(Ok(()), |team| {
-            Err(conflict(format!(
-                "the volume is of team {team}, and service {}, in which its hook or verification runs, is not: give \
-                 both the same labels",
-                service.spec.name
-            )))
+            Err(conflict(message!(HookOfOtherTeam { team, service: service.spec.name })))
         })
     }
 
@@ -345,11 +323,7 @@ impl Manager {
         if service.created <= volume.set || !self.store.teams().any(is_foreign) {
             return Ok(());
         }
-        Err(conflict(format!(
-            "its hook or verification was declared for an earlier service {}, of another team: read it, \
-             then give both the same labels",
-            service.spec.name
-        )))
+        Err(conflict(message!(HookOfFormerService { service: service.spec.name })))
     }
 
     /// The work with all that its agent needs.

@@ -19,6 +19,7 @@ use model::{
     exec::{Exec, Program, Work},
     id::{NodeId, ServiceId},
     identity::Identity,
+    message,
     node::{Node, NodeState},
     request::{ApiError, ErrorCode, ExecPlace},
     service::{FailoverTo, Service},
@@ -137,7 +138,8 @@ impl Manager {
     /// It does not run there any more; in words.
     pub(crate) fn promotion(&self, moving: &VolumeMove) -> Result<Opening, String> {
         let primary = moving.failover.as_ref().and_then(|failover| self.store.service(failover.service));
-        let peer = failover::peer(&self.store, primary.ok_or("its service is gone")?)?;
+        let peer = failover::peer(&self.store, primary.ok_or("its service is gone")?)
+            .map_err(|why| why.to_string())?;
         let is_it = peer.node == moving.to && moving.secondary() == Some(peer.volume);
         let declared = peer.service.spec.failover.as_ref().filter(|_| is_it);
         let hook = &declared.ok_or("its secondary was changed meanwhile")?.hook;
@@ -160,7 +162,7 @@ impl Manager {
         let found = self.under_way().into_iter().find(|(_, it)| it.is_committed() && it.to == node.id);
         let Some((volume, _)) = found.filter(|_| node.state == NodeState::Ready) else { return Ok(()) };
         let host = &node.facts.hostname;
-        let message = format!("node {host} is taking over volume {volume}: ask again when its service runs");
+        let message = message!(NodeTakingOver { node: host, volume });
         Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
@@ -193,7 +195,7 @@ impl Manager {
         // from any of them, unless it is one only because its node was removed.
         let is_own = |copy| copy == from && (!self.store.has_home(volume) || self.store.node(from).is_none());
         let own: Vec<Snapshot> = all.iter().filter(|it| it.copy.is_none_or(is_own)).cloned().collect();
-        let used = failover::backup(known, declared.to, &own)?;
+        let used = failover::backup(known, declared.to, &own).map_err(|why| why.to_string())?;
         // One of the time before there were copies may be far older than the data that is lost.
         let mut since = all.iter().skip_while(|it| it.id != used.snapshot);
         if since.next().is_some_and(|it| it.copy.is_none())

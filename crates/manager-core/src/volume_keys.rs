@@ -10,6 +10,7 @@ use model::{
     id::{NodeId, TaskId},
     identity::Identity,
     item::ItemKind,
+    message,
     repository::RootSecret,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace},
     sealed::Clear,
@@ -41,11 +42,7 @@ impl Manager {
         let is_behind = || self.store.nodes().any(|node| !self.store.has_outdated_agent(node));
         let reads = matches!(task, DataTask::List | DataTask::Restore { .. });
         if reads && is_outdated && lacks_volume && is_behind() {
-            let message = format!(
-                "the agent of node {} is outdated and cannot read the newest snapshots of volume {volume}; \
-                 upgrade the agent, or choose another node",
-                self.node_name(node)
-            );
+            let message = message!(AgentCannotReadSnapshots { node: self.node_name(node), volume });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let repository = match task {
@@ -96,17 +93,18 @@ impl Manager {
     fn repository_secret(&self) -> Result<Clear, ApiError> {
         let name = self.store.cluster().map_or("", |cluster| &cluster.settings.volume_repository);
         if name.is_empty() {
-            let message =
-                "nobody has said where snapshots of volumes are kept: orchctl volume repository SECRET";
+            let message = message!(NoRepository);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let secret = self.store.item(ItemKind::Secret, name).ok_or_else(|| not_found("secret", name))?;
         let value = self.unseal(secret, secret.newest().number);
-        value.map_err(|error| ApiError::new(ErrorCode::Conflict, format!("secret {name}: {error}")))
+        value.map_err(|error| {
+            ApiError::new(ErrorCode::Conflict, message!(RepositorySecretUnusable { name, error }))
+        })
     }
 }
 
 fn parse(secret: &Clear) -> Result<RootSecret<'_>, ApiError> {
-    let message = "the repository's secret is no text; write lines of NAME=VALUE";
+    let message = message!(RepositorySecretNotText);
     RootSecret::new(secret).ok_or_else(|| ApiError::new(ErrorCode::Conflict, message))
 }

@@ -16,9 +16,11 @@ use model::{
     cluster::UNKNOWN_HOME,
     command::Command,
     id::{NodeId, ServiceId},
+    message,
     node::{Availability, NodeState},
     request::{ApiError, ErrorCode, ExecEnd},
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
+    status::{Message, ReasonCode},
     task::Task,
     time::{ClusterTime, Instant},
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
@@ -85,12 +87,14 @@ impl VolumeMoves {
     }
 
     /// A node has an image, or will not get it.
-    pub(crate) fn fetched(&mut self, fetch: &Fetch, outcome: &Result<(), String>, now: Instant) {
+    pub(crate) fn fetched(&mut self, fetch: &Fetch, outcome: &Result<(), Message>, now: Instant) {
         // The step's own patience begins now.
         for step in self.steps.values_mut().filter(|step| step.images.contains_key(fetch)) {
             step.since = now;
         }
-        self.note(fetch, || outcome.clone().map_or_else(Image::Refused, |()| Image::There));
+        self.note(fetch, || {
+            outcome.as_ref().map_or_else(|why| Image::Refused(why.to_string()), |()| Image::There)
+        });
     }
 
     /// A node's try for an image has failed, and another one follows.
@@ -131,7 +135,7 @@ fn next(moving: &VolumeMove) -> MoveStep {
     }
 }
 
-fn conflict(message: String) -> ApiError {
+fn conflict(message: Message) -> ApiError {
     ApiError::new(ErrorCode::Conflict, message)
 }
 
@@ -150,27 +154,22 @@ impl Manager {
         let under_way = known.spec.moving.as_deref().filter(|moving| moving.is_under_way());
         let owner = self.store.service_by_name(&known.spec.service);
         let moving = match (to, under_way) {
-            (None, None) => return Err(conflict(format!("volume {volume} is not on its way"))),
+            (None, None) => return Err(conflict(message!(NoMove { volume }))),
             (None, Some(moving)) if moving.failover.is_some() => {
-                return Err(conflict(format!(
-                    "volume {volume} is failing over, which is no move to give up"
-                )));
+                return Err(conflict(message!(FailoverNotCancellable { volume })));
             }
             (None, Some(moving)) => {
                 VolumeMove { step: MoveStep::Done, problem: "it was given up".into(), ..moving.clone() }
             }
             (Some(_), Some(moving)) => {
                 let node = self.node_name(moving.to);
-                return Err(conflict(format!("volume {volume} is on its way to node {node} already")));
+                return Err(conflict(message!(MoveInProgress { volume, node })));
             }
             (Some(_), None) if owner.is_some_and(|owner| failover::is_outdated(&self.store, owner)) => {
-                return Err(conflict(format!("volume {volume} has no data yet: its secondary begins anew")));
+                return Err(conflict(message!(VolumeWithoutData { volume })));
             }
             (Some(_), None) if self.is_in_doubt(&volume) => {
-                return Err(conflict(format!(
-                    "volume {volume} may have moved before the managers' restore or recovery, and a move could replace \
-                     its newest copy; first name the node that has it: orchctl volume set-home {volume} NODE"
-                )));
+                return Err(conflict(message!(MoveHomeUnknown { volume })));
             }
             (Some(to), None) => {
                 self.execs.not_restoring(&volume)?;
@@ -178,10 +177,7 @@ impl Manager {
                 let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
                 let from = self.node_with(&volume, &work)?;
                 if from == to {
-                    return Err(conflict(format!(
-                        "volume {volume} is on node {} already",
-                        self.node_name(to)
-                    )));
+                    return Err(conflict(message!(VolumeAlreadyThere { volume, node: self.node_name(to) })));
                 }
                 if self.store.node(from).is_none_or(|node| node.state == NodeState::Down) {
                     let why = match self.store.node(from).map(|node| &node.facts.hostname) {
@@ -196,24 +192,18 @@ impl Manager {
                             "set-home {volume} {to} --confirm {volume}, then volume restore {volume} --confirm {volume}{hook}"
                         ),
                     };
-                    return Err(conflict(format!("{why}; to go on from a backup: orchctl volume {way}")));
+                    return Err(conflict(message!(MoveSourceGone { detail: why, way })));
                 }
                 let copy = copy_of(&volume);
                 if let Some(taken) = self.volume(&copy).map(|taken| &taken.spec) {
                     let (name, service) = (&taken.name, &taken.service);
-                    return Err(conflict(format!(
-                        "its copy would be in volume {name}, which is {service}'s"
-                    )));
+                    return Err(conflict(message!(CopyNameTaken { name, service })));
                 }
                 if known.spec.lost.is_some()
                     && self.store.node(to).is_some_and(|it| it.facts.volumes.contains(&copy))
                 {
                     let [from, to] = [from, to].map(|node| self.node_name(node));
-                    return Err(conflict(format!(
-                        "node {from} has lost volume {volume}, and this would overwrite what an earlier move has left of it in \
-                         volume {copy} on node {to}: save those files, or remove that volume. No container sees them: on that \
-                         machine, copy files/. of the volume's directory"
-                    )));
+                    return Err(conflict(message!(MoveWouldOverwrite { from, volume, copy, to })));
                 }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
                 let users = self.users_of_move(&volume, None).map_err(conflict)?;
@@ -227,14 +217,14 @@ impl Manager {
     }
 
     /// Why services cannot be stopped on one node, and started on the other or there again.
-    fn hinders(&self, users: &[(ServiceId, u32)], from: NodeId, to: NodeId) -> Option<String> {
+    fn hinders(&self, users: &[(ServiceId, u32)], from: NodeId, to: NodeId) -> Option<Message> {
         let services = users.iter().filter_map(|(id, _)| self.store.service(*id));
         let mut placed = services.filter(|service| self.has_a_place(service));
         self.cannot_start(users, to).or_else(|| placed.find_map(|service| self.must_run_on(service, from)))
     }
 
     /// That a cron which mounts a volume could not follow it.
-    fn cron_stays(&self, volume: &str, from: NodeId, to: NodeId) -> Option<String> {
+    fn cron_stays(&self, volume: &str, from: NodeId, to: NodeId) -> Option<Message> {
         let (from, to) = (self.store.node(from)?, self.store.node(to)?);
         let mut crons = self.store.crons().filter(|cron| cron.spec.job.mode != Mode::Global);
         let cron = crons.find(|cron| {
@@ -242,44 +232,36 @@ impl Manager {
             container.has_volume(volume) && placement.admits(from) && !placement.admits(to)
         })?;
         let (name, node) = (&cron.spec.name, &to.facts.hostname);
-        Some(format!("cron {name} could not run on node {node}: change its constraints first"))
+        Some(message!(CronCannotFollow { name, node }))
     }
 
     /// Why a service that runs on a node is not stopped now.
-    fn must_run_on(&self, service: &Service, node: NodeId) -> Option<String> {
+    fn must_run_on(&self, service: &Service, node: NodeId) -> Option<Message> {
         let name = &service.spec.name;
         // Without replicas its release would be done, whatever it is worth.
         if service.is_rolling() {
-            return Some(format!(
-                "a release of service {name} is under way: move the volume when it has ended"
-            ));
+            return Some(message!(MoveDuringRelease { name }));
         }
         // What starts again is the release before, of which the other node was asked nothing.
         let is_behind = |task: &Task| task.is_active() && !self.store.is_current(task);
         if !service.is_rolled_out() && self.store.replicas_of_service(service.id).any(is_behind) {
-            return Some(format!("a release of service {name} is paused: resume it or roll it back first"));
+            return Some(message!(MoveDuringPausedRelease { name }));
         }
         if let Some(needed) = control::missing_need(&self.store, service) {
-            return Some(format!("service {name} could not start again: it needs {needed}"));
+            return Some(message!(MoveLacksDependency { name, awaited: needed }));
         }
         let host = self.node_name(node);
-        (self.store.node(node)?.spec.availability == Availability::Pause).then(|| {
-            format!(
-                "node {host} is paused, so that service {name} could not start there again if the move \
-                 fails: orchctl node activate {host}"
-            )
-        })
+        (self.store.node(node)?.spec.availability == Availability::Pause)
+            .then(|| message!(MoveFromPausedNode { node: host, name }))
     }
 
     /// What a node lacks for so many replicas of these services.
-    fn cannot_start(&self, users: &[(ServiceId, u32)], to: NodeId) -> Option<String> {
+    fn cannot_start(&self, users: &[(ServiceId, u32)], to: NodeId) -> Option<Message> {
         let (service, lack) = control::lacks(&self.store, users, to)?;
         let (name, node) = (&service.spec.name, self.node_name(to));
-        let advice = match lack.contains("constraint") {
-            true => format!("; remove that first: orchctl service update {name} --constraint-rm CONSTRAINT"),
-            false => String::new(),
-        };
-        Some(format!("service {name} could not start on node {node}: {lack}{advice}"))
+        let advice =
+            lack.has(ReasonCode::NodeFailsConstraint).then(|| message!(RemoveConstraintFirst { name }));
+        Some(message!(MoveTargetUnfit { name, node, cause: lack }).and(advice))
     }
 
     fn has_a_place(&self, service: &Service) -> bool {
@@ -323,10 +305,7 @@ impl Manager {
             _ => None,
         };
         let Some((service, volume)) = found else { return Ok(()) };
-        let message = format!(
-            "service {} is stopped until volume {volume} has moved: ask again then",
-            service.spec.name
-        );
+        let message = message!(StoppedUntilMoved { service: service.spec.name, volume });
         Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
@@ -344,7 +323,7 @@ impl Manager {
             Some(_) => "take the failover from its service".to_owned(),
             None => format!("orchctl volume move {volume} --cancel"),
         };
-        Err(conflict(format!("volume {volume} is on its way to node {node}: wait for that, or first {end}")))
+        Err(conflict(message!(MoveBlocks { volume, node, end })))
     }
 
     /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,
@@ -358,7 +337,7 @@ impl Manager {
     }
 
     /// The services that mount a volume, or that of its secondary, and have replicas.
-    fn users_of_move(&self, volume: &str, secondary: Option<&str>) -> Result<Vec<(ServiceId, u32)>, String> {
+    fn users_of_move(&self, volume: &str, secondary: Option<&str>) -> Result<Vec<(ServiceId, u32)>, Message> {
         let mounts = |service: &&Service| {
             let mut volumes = service.spec.template.container.volumes();
             service.job.is_none() && volumes.any(|name| name == volume || Some(name) == secondary)
@@ -369,11 +348,10 @@ impl Manager {
                     && self.has_a_place(service)
                     && service.spec.template.container.volumes().any(|name| name != volume) =>
             {
-                Err(format!(
-                    "service {} would start without its other volumes: scale it to 0, and move each of {}",
-                    service.spec.name,
-                    service.spec.template.container.volumes().collect::<Vec<_>>().join(", ")
-                ))
+                Err(message!(MoveLeavesVolumes {
+                    service: service.spec.name,
+                    volumes: service.spec.template.container.volumes().collect::<Vec<_>>().join(", ")
+                }))
             }
             Mode::Replicated(1)
                 if secondary.is_none()
@@ -382,10 +360,7 @@ impl Manager {
                 Err(why)
             }
             Mode::Replicated(count) => Ok((service.id, count)),
-            Mode::Global => Err(format!(
-                "service {} runs on every node, with a volume {volume} on each",
-                service.spec.name
-            )),
+            Mode::Global => Err(message!(MoveOfGlobalService { service: service.spec.name, volume })),
         };
         let all: Result<Vec<_>, _> = self.store.services().filter(mounts).map(replicas).collect();
         Ok(all?.into_iter().filter(|(_, count)| *count > 0).collect())
@@ -488,7 +463,7 @@ impl Manager {
                     (problem, _) => return self.step_is_over(volume, moving, problem),
                 }
             }
-            _ => self.begin_step(volume, &moving).err().map(|error| error.message),
+            _ => self.begin_step(volume, &moving).err().map(|error| error.to_string()),
         };
         // Before a dump is read its service has to start, when the lease of the lost node has ended.
         let is_slow = matches!(moving.step, MoveStep::Stop | MoveStep::Fill);
@@ -622,7 +597,12 @@ impl Manager {
                 ]);
             }
             (MoveStep::Choose, _) => DataTask::List,
-            (MoveStep::Promote, _) => return Ok(vec![self.promotion(moving).map_err(conflict)?]),
+            (MoveStep::Promote, _) => {
+                return Ok(vec![
+                    self.promotion(moving)
+                        .map_err(|detail| conflict(message!(PromotionRefused { detail })))?,
+                ]);
+            }
             (MoveStep::Clear, _) => DataTask::SetAside,
             (MoveStep::Adopt, _) => {
                 DataTask::Adopt { from: moving.secondary().unwrap_or_default().to_owned() }
@@ -630,7 +610,7 @@ impl Manager {
             (MoveStep::Restore | MoveStep::Fill, Some(UsedBackup { snapshot, .. })) => {
                 DataTask::Restore { snapshot: snapshot.clone(), replace }
             }
-            _ => return Err(conflict("it was begun by another version".into())),
+            _ => return Err(conflict(message!(MoveOfOtherVersion))),
         };
         Ok(vec![on(to, task)?])
     }
@@ -639,13 +619,13 @@ impl Manager {
     fn started(&self, volume: &str) -> Option<String> {
         let service = match self.users_of_move(volume, None) {
             Ok(users) => self.store.service(users.first()?.0)?,
-            Err(why) => return Some(why),
+            Err(why) => return Some(why.to_string()),
         };
         Some(format!("service {} was started meanwhile", service.spec.name))
     }
 
     /// That a job or a hook, which no move stops, mounts a volume on a node.
-    pub(crate) fn runs_once(&self, volume: &str, node: NodeId) -> Option<String> {
+    pub(crate) fn runs_once(&self, volume: &str, node: NodeId) -> Option<Message> {
         self.store.tasks_on_node(node).filter(|task| task.may_have_container()).find_map(|task| {
             let service = self.store.service(task.service)?;
             let what = match task.slot {
@@ -653,14 +633,14 @@ impl Manager {
                 _ => service.job.as_ref().map(|_| "job")?,
             };
             let mounts = service.template_of(task.template)?.container.has_volume(volume);
-            mounts.then(|| format!("{what} {} uses it", service.spec.name))
+            mounts.then(|| message!(VolumeUsedByTask { what, service: service.spec.name }))
         })
     }
 
     /// That a migration may be changing a volume, also through a database that it needs.
-    pub(crate) fn migration_of(&self, volume: &str) -> Option<String> {
+    pub(crate) fn migration_of(&self, volume: &str) -> Option<Message> {
         let name = &control::migrates(&self.store, volume)?.spec.name;
-        Some(format!("the migration of service {name} uses it"))
+        Some(message!(VolumeUsedByMigration { name }))
     }
 
     /// That a service still has containers.
@@ -686,12 +666,13 @@ impl Manager {
         let problem = match moving.step {
             MoveStep::Promote if !end.done => Some(format!("the secondary's hook failed: {}", end.outcome)),
             _ if !end.done => Some(end.outcome.clone()),
-            MoveStep::CopyRest => {
-                self.started(volume).or_else(|| self.hinders(&moving.services, moving.from, moving.to))
-            }
-            MoveStep::Restore | MoveStep::Clear if used(&moving).is_some() => {
-                moving.failover.as_ref().and_then(|it| self.cannot_start(&[(it.service, 1)], moving.to))
-            }
+            MoveStep::CopyRest => self
+                .started(volume)
+                .or_else(|| Some(self.hinders(&moving.services, moving.from, moving.to)?.to_string())),
+            MoveStep::Restore | MoveStep::Clear if used(&moving).is_some() => moving
+                .failover
+                .as_ref()
+                .and_then(|it| Some(self.cannot_start(&[(it.service, 1)], moving.to)?.to_string())),
             MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
             MoveStep::CatchUp => {
                 let users = self.users_of_move(volume, None).unwrap_or_default();
@@ -701,13 +682,14 @@ impl Manager {
                     .or_else(|| self.hinders(&users, moving.from, moving.to));
                 let thawed = self.not_frozen([moving.from, moving.to].into_iter(), "Move it afterwards");
                 why.or(thawed.err().map(|frozen| frozen.message))
+                    .map(|why| why.to_string())
                     .or_else(|| self.add_users(volume, &mut moving).err())
             }
             // The hook may have taken minutes, and after this step there is no way back.
             MoveStep::Promote => {
                 let primary = moving.failover.as_ref().and_then(|it| self.store.service(it.service));
                 let why = primary.and_then(|it| failover::cannot_replace(&self.store, it));
-                why.or_else(|| self.add_users(volume, &mut moving).err())
+                why.map(|why| why.to_string()).or_else(|| self.add_users(volume, &mut moving).err())
             }
             _ => None,
         };
@@ -716,7 +698,7 @@ impl Manager {
 
     /// Notes the services that the next step stops.
     fn add_users(&self, volume: &str, moving: &mut VolumeMove) -> Result<(), String> {
-        let users = self.users_of_move(volume, moving.secondary())?;
+        let users = self.users_of_move(volume, moving.secondary()).map_err(|why| why.to_string())?;
         moving.services.retain(|(stopped, _)| users.iter().all(|(user, _)| user != stopped));
         moving.services.extend(users);
         Ok(())

@@ -20,6 +20,7 @@ use model::{
     exec::{Exec, MAX_LIFE, Work},
     id::NodeId,
     identity::Identity,
+    message,
     node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd, Request},
     service::ServiceSpec,
@@ -87,7 +88,7 @@ impl Manager {
         let Object::Volume(spec) = object else { return Ok(()) };
         if let Some(BackupPlan { schedule, zone, hook, verify, .. }) = &spec.backup {
             let wrong = |(path, message): (&str, String)| {
-                ApiError::from(vec![Problem { path: format!("backup.{path}"), message }])
+                ApiError::from(vec![Problem::invalid(format!("backup.{path}"), message)])
             };
             if !schedule.is_empty() {
                 let next = Schedule::parse(schedule, zone).map_err(wrong)?.next(self.cluster_time());
@@ -95,11 +96,8 @@ impl Manager {
                 let name = &spec.name;
                 let is_new = self.plan(name).is_none_or(|plan| plan.schedule.is_empty());
                 if let Some(service) = self.with_copy_each(name).filter(|_| is_new && self.has_copies(name)) {
-                    let message = format!(
-                        "each replica of service {service} has its own copy, and a schedule is for one: have a timer \
-                         run `orchctl volume backup {name} --node NODE` for each"
-                    );
-                    return Err(wrong(("schedule", message)));
+                    let message = message!(ScheduleForCopies { service, name });
+                    return Err(vec![Problem { path: "backup.schedule".into(), message }].into());
                 }
             }
             if hook.is_some() || verify.is_some() {
@@ -203,7 +201,7 @@ impl Manager {
             Err(error) => {
                 lead.volume_plans.failed.insert(name.clone(), now + AGAIN);
                 self.warn(format!("volume {name} cannot be backed up now: {}", error.message));
-                self.note_volume_backup(&name, &error.message);
+                self.note_volume_backup(&name, error.message.as_str());
             }
         }
     }
@@ -238,7 +236,7 @@ impl Manager {
         let (mut streams, mut messages, mut verb) = (Vec::new(), Vec::new(), "");
         for Opening { place, exec, .. } in work {
             let (connection, _) = self.agent_of(Some(place.on)).ok_or_else(|| {
-                ApiError::new(ErrorCode::Conflict, format!("node \"{}\" is not connected", place.node))
+                ApiError::new(ErrorCode::Conflict, message!(NodeNotConnected { node: place.node }))
             })?;
             let stream = self.next_id();
             verb = exec.work.verb();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     event::{Event, EventKind, Revision},
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, Reply, Response},
     time::Instant,
 };
@@ -62,7 +63,7 @@ impl Manager {
         stale: bool,
     ) {
         if self.watchers.open.len() >= MAX_WATCHES {
-            let message = format!("{MAX_WATCHES} watches are open on this manager already");
+            let message = message!(TooManyWatches { max: MAX_WATCHES });
             return self.reply(handle, Err(ApiError::new(ErrorCode::Exhausted, message)));
         }
         self.queries.lift_deadline(handle);

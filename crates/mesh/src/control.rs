@@ -12,6 +12,7 @@ use std::{
 use model::{
     id::{NodeId, ServiceId, TaskId},
     route::{RouteTable, RouteVersion},
+    status::Message,
     traffic::WAITS_MS,
 };
 use serde::{Deserialize, Serialize};
@@ -113,7 +114,7 @@ pub enum MeshFrame {
         problems: Vec<String>,
     },
     /// What cannot be done has changed since it was last said; nothing at the greeting. It is tried again each second.
-    Problems(Vec<String>),
+    Problems(#[serde(deserialize_with = "model::status::wire::messages_or_texts")] Vec<Message>),
     /// Nothing of this task's traffic is under way.
     Drained {
         /// Which.

@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub use crate::text::MAX_USER_NAME;
-use crate::{deployer::DeployTokenSpec, id::UserId, identity::Identity, node::Node, time::ClusterTime};
+use crate::{
+    deployer::DeployTokenSpec, id::UserId, identity::Identity, message, node::Node, status::Message,
+    time::ClusterTime,
+};
 
 /// Users of a cluster at most: they travel with the cluster's record.
 pub const MAX_USERS: usize = 1_000;
@@ -207,12 +210,12 @@ impl User {
 ///
 /// # Errors
 /// Several differ from it in capitals only.
-pub fn find_user<'a>(users: &'a [User], reference: &str) -> Result<Option<&'a User>, String> {
+pub fn find_user<'a>(users: &'a [User], reference: &str) -> Result<Option<&'a User>, Message> {
     let named = users.iter().find(|user| user.spec.name == reference);
     // Logins write a directory's names in lower case, and an issuer's with capitals of its own.
     let is_alike = |user: &&User| user.origin.is_some() && user.spec.name.eq_ignore_ascii_case(reference);
     if named.is_none() && users.iter().filter(is_alike).count() > 1 {
-        return Err(format!("several users are called like \"{reference}\": orchctl user ls"));
+        return Err(message!(UserAmbiguous { reference }));
     }
     let id = reference.parse::<UserId>().ok();
     Ok(named.or(users.iter().find(is_alike)).or(users.iter().find(|user| Some(user.id) == id)))

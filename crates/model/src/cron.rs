@@ -15,6 +15,7 @@ use crate::{
     id::{CronId, Generation, ServiceId},
     job::JobState,
     service::ServiceSpec,
+    status::Message,
     time::ClusterTime,
 };
 
@@ -174,8 +175,8 @@ pub struct CronRun {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<ClusterTime>,
     /// Why it was left out or failed, or what was missed before it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
 }
 
 /// A cron as the cluster keeps it.
@@ -211,11 +212,13 @@ pub enum CronStep {
         /// Jobs of earlier runs that end for it.
         replaces: Vec<ServiceId>,
         /// What was missed before it, in words.
-        message: String,
+        #[serde(flatten)]
+        message: Message,
     },
     /// It is left out.
     Skip {
         /// Why.
-        message: String,
+        #[serde(flatten)]
+        message: Message,
     },
 }

@@ -7,6 +7,7 @@ use crate::{
     item::ItemKind,
     node::NodeState,
     service::{RolloutState, Slot},
+    status::{Message, ReasonCode},
     task::{Health, TaskState},
     time::ClusterTime,
 };
@@ -48,7 +49,8 @@ pub struct Event {
     /// What.
     pub kind: EventKind,
     /// In words, where there is more to say.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
 }
 
 /// What happened to what.
@@ -154,9 +156,7 @@ pub enum ObjectChange {
 display_as_stored!(ObjectChange);
 
 /// What somebody did to a service, where its event says [`ObjectChange::Updated`].
-///
-/// Events count in the hash of the state, so managers of all versions must write the same: this is
-/// kept as the first words of the message, which must not change, and not as a field.
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceChange {
     /// It has another declaration.
@@ -168,21 +168,13 @@ pub enum ServiceChange {
 }
 
 impl ServiceChange {
-    /// The message of its event.
-    pub fn message(self, rest: &str) -> String {
-        format!("{}{rest}", self.words())
-    }
-
-    /// Reads it from a message; `None`: a way back, or something that managers have noted.
-    pub fn of(message: &str) -> Option<Self> {
-        [Self::Updated, Self::Scaled, Self::Removing].into_iter().find(|it| message.starts_with(it.words()))
-    }
-
-    fn words(self) -> &'static str {
-        match self {
-            Self::Updated => "updated ",
-            Self::Scaled => "scaled from ",
-            Self::Removing => "is being removed: ",
+    /// Reads the change from its event's message; `None`: a rollback, or something that managers have noted.
+    pub fn of(message: &Message) -> Option<Self> {
+        match message.reason()?.code() {
+            ReasonCode::UpdatedTemplate | ReasonCode::UpdatedInPlace => Some(Self::Updated),
+            ReasonCode::Scaled => Some(Self::Scaled),
+            ReasonCode::Removing => Some(Self::Removing),
+            _ => None,
         }
     }
 }
@@ -199,7 +191,7 @@ mod tests {
             ("is being removed: its tasks are stopped first", Some(ServiceChange::Removing)),
             ("scaling down keeps slots 2", None),
         ] {
-            assert_eq!(ServiceChange::of(message), change, "{message}");
+            assert_eq!(ServiceChange::of(&crate::legacy::translate(message)), change, "{message}");
         }
     }
 }

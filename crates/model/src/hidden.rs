@@ -4,6 +4,8 @@ use std::{borrow::Cow, sync::LazyLock};
 
 use regex::Regex;
 
+use crate::status::{Message, ReasonCode};
+
 /// What stands for the value of an environment variable, or for a password of a mount, where
 /// whoever reads a declaration may not see it.
 pub const HIDDEN: &str = "(hidden)";
@@ -42,13 +44,23 @@ pub fn concealed_option(name: &str, value: &str) -> String {
     if concealed == joined { value.to_owned() } else { concealed.into_owned() }
 }
 
-/// Hides what a message quotes of the output of a health check, a probe or a backup's hook, and
-/// all behind it: like a log, that may have passwords. Of a probe it leaves what was asked, without
-/// the query, and what the agent itself has seen, such as a status.
-///
-/// It goes by the words in front of the output, so that it holds for messages that quote other
-/// messages, for stored ones and for those of older agents.
-pub fn hide_output(message: &mut String) {
+/// Hides what health checks, probes and hooks have printed, and the queries that probes ask: those
+/// can hold anything, also passwords.
+pub fn hide_output(message: &mut Message) {
+    const PROBE: &str = "probe says: ";
+    *message = message.with_fields(&|reason, field, text| match (reason, field) {
+        (ReasonCode::HealthCheckFailed, "output") | (ReasonCode::HealthCheckOutput, "detail") => {
+            HIDDEN.to_owned()
+        }
+        (ReasonCode::ProbeFailed, "output") => {
+            without_output(&format!("{PROBE}{text}")).split_off(PROBE.len())
+        }
+        _ => without_output(text),
+    });
+}
+
+/// The same for text in which an agent quotes a probe or hook, and for sentences of earlier releases.
+pub fn without_output(text: &str) -> String {
     static OUTPUT: LazyLock<Regex> = LazyLock::new(|| {
         let probe = r#"probe says: [^"]*?(?:ended with -?[0-9]+: |(?<quoted>"))"#;
         let hook = "hook wrote nothing: |ended with exit code -?[0-9]+: ";
@@ -56,18 +68,17 @@ pub fn hide_output(message: &mut String) {
     });
     static QUERY: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"(probe says: [A-Z]+ :[^ ?]*\?)[^ ]*[^ :]").expect("a pattern"));
+    let mut message = text.to_owned();
     if !message.contains(": ") {
-        return;
+        return message;
     }
     let begins = |found: regex::Captures<'_>| {
         found.name("quoted").map(|quote| quote.start()).or(found.get(0).map(|words| words.end()))
     };
-    if let Some(at) = OUTPUT.captures(message).and_then(begins) {
+    if let Some(at) = OUTPUT.captures(&message).and_then(begins) {
         message.replace_range(at.., HIDDEN);
     }
-    if let Cow::Owned(shown) = QUERY.replace_all(message, format!("${{1}}{HIDDEN}")) {
-        *message = shown;
-    }
+    QUERY.replace_all(&message, format!("${{1}}{HIDDEN}")).into_owned()
 }
 
 #[cfg(test)]
@@ -95,7 +106,7 @@ mod tests {
 
     fn hidden(message: &str) -> String {
         let mut message = message.to_owned();
-        hide_output(&mut message);
+        message = without_output(&message);
         message
     }
 

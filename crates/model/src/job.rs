@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::CronId,
     service::{RestartCondition, RestartPolicy},
+    status::Message,
     time::ClusterTime,
 };
 
@@ -107,8 +108,8 @@ pub struct JobStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<ClusterTime>,
     /// Why it failed, in words.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// What made it, if not a person.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cron: Option<CronRunRef>,
@@ -118,7 +119,7 @@ impl JobStatus {
     /// A job that begins.
     pub fn begin(policy: &JobPolicy, at: ClusterTime, cron: Option<CronRunRef>) -> Self {
         let (begun, deadline) = (at, at + policy.deadline);
-        Self { state: JobState::Running, begun, deadline, ended: None, message: String::new(), cron }
+        Self { state: JobState::Running, begun, deadline, ended: None, message: Message::NONE, cron }
     }
 
     /// Whether it came to its end.

@@ -8,7 +8,7 @@
 //! one fills what is missing with the default; a change of meaning needs a new field or a new format version.
 //!
 //! Read in this order: [`id`], [`time`], [`service`], [`rollout`], [`release`], [`hook`], [`job`], [`cron`], [`container`], [`counted`], [`security`], [`probe`], [`network`], [`placement`], [`node`], [`task`], [`declared`], [`cluster`], [`sealed`], [`item`], [`template`], [`volume`], [`share`], [`registry`], [`signature`], [`policy`], [`access`], [`deployer`],
-//! [`route`], [`acme`], [`command`], [`session`], [`request`], [`obstacle`], [`event`], [`identity`], [`audit`], [`validate`], [`hidden`], [`printable`], [`version`], [`legacy`].
+//! [`route`], [`acme`], [`command`], [`session`], [`request`], [`status`], [`event`], [`identity`], [`audit`], [`validate`], [`hidden`], [`printable`], [`version`], [`legacy`].
 
 /// Text for people is what is stored: serde writes a variant's name into a formatter.
 macro_rules! display_as_stored {
@@ -76,7 +76,7 @@ pub mod legacy;
 pub mod login;
 pub mod network;
 pub mod node;
-pub mod obstacle;
+
 pub mod overview;
 pub mod placement;
 pub mod policy;
@@ -99,6 +99,7 @@ pub mod share;
 pub mod signature;
 pub mod silence;
 pub mod stack;
+pub mod status;
 pub mod storage;
 pub mod task;
 pub mod template;

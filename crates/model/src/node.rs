@@ -10,11 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     counted::Counts,
     id::{Generation, NodeId},
+    status::{Message, Reason, ReasonCode},
     time::ClusterTime,
 };
-
-/// How those [problems](Facts::problems) begin that tell of a full disk.
-pub const FULL_DISK: &str = "the disk of its ";
 
 /// Whether a node takes tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -106,8 +104,9 @@ pub struct Facts {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh: Option<String>,
     /// What its agent cannot do at the moment, in words: a published port that is taken, a network that is not whole.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub problems: Vec<String>,
+    #[serde(flatten, with = "crate::status::wire::problems")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::status::wire::problems::Fields"))]
+    pub problems: Vec<Message>,
     /// Its agent can keep secrets and configs in memory for containers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub files: bool,
@@ -129,25 +128,36 @@ pub struct Facts {
     pub standby: bool,
 }
 
-/// Begins the problem of a node whose engine has lost sight of containers.
-pub const HIDDEN_CONTAINERS: &str = "containers run that its engine no longer lists";
+/// The certificate that a node's problem is about.
+pub fn problem_certificate(problem: &Message) -> Option<&str> {
+    match problem.reason()? {
+        Reason::CertificateUnusable { certificate, .. } => {
+            Some(certificate.as_str()).filter(|name| !name.is_empty())
+        }
+        _ => unfit_certificate(problem),
+    }
+}
 
 /// The certificate that a node's problem is about, if it ends or is not for its host. That is the
 /// problem of the services that present it.
-pub fn unfit_certificate(problem: &str) -> Option<&str> {
-    let (name, rest) = problem.strip_prefix("the certificate ")?.split_once(' ')?;
-    (rest.starts_with("end") || rest.starts_with("is not for ")).then_some(name)
+pub fn unfit_certificate(problem: &Message) -> Option<&str> {
+    problem.reasons().into_iter().find_map(|reason| match reason {
+        Reason::CertificateExpiring { certificate, .. }
+        | Reason::CertificateExpired { certificate, .. }
+        | Reason::CertificateWrongHost { certificate, .. } => Some(certificate.as_str()),
+        _ => None,
+    })
 }
 
 impl Facts {
     /// Its problems, without those of [services' certificates](unfit_certificate).
-    pub fn own_problems(&self) -> Vec<&str> {
-        self.problems.iter().map(String::as_str).filter(|it| unfit_certificate(it).is_none()).collect()
+    pub fn own_problems(&self) -> Vec<&Message> {
+        self.problems.iter().filter(|problem| unfit_certificate(problem).is_none()).collect()
     }
 
     /// The problem that tells of a full disk.
-    pub fn full_disk(&self) -> Option<&String> {
-        self.problems.iter().find(|problem| problem.starts_with(FULL_DISK))
+    pub fn full_disk(&self) -> Option<&Message> {
+        self.problems.iter().find(|problem| problem.is(ReasonCode::DiskFull))
     }
 
     /// Whether [`volumes`](Self::volumes) was reported and not truncated.
@@ -213,7 +223,8 @@ pub struct Node {
     /// Since when.
     pub since: ClusterTime,
     /// Why, in words.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// The newest registration.
     pub incarnation: Incarnation,
     /// When it joined.

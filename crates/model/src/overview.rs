@@ -10,6 +10,7 @@ use crate::{
     request::Waiting,
     rollout::RolloutState,
     service::ReleaseResult,
+    status::Message,
     task::{Health, TaskState},
     time::ClusterTime,
 };
@@ -19,7 +20,9 @@ use crate::{
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Overview {
     /// One sentence on the state of everything.
-    pub summary: String,
+    #[serde(with = "crate::status::wire::text")]
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
+    pub summary: Message,
     /// How bad the worst is; `null`: all is well.
     pub level: Option<Level>,
     /// Every event up to this index of the log is seen in it.
@@ -66,7 +69,9 @@ pub struct Problem {
     /// Of what.
     pub name: String,
     /// Why, in a sentence.
-    pub summary: String,
+    #[serde(with = "crate::status::wire::text")]
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
+    pub summary: Message,
     /// Since when.
     pub since: ClusterTime,
     /// How often its replica was started again.
@@ -106,7 +111,8 @@ pub struct Released {
     /// Of the release that is under way.
     pub state: Option<RolloutState>,
     /// Why, if it did not go well.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// Replicas that run it, of all; for the newest one.
     pub replicas: Option<(usize, usize)>,
 }
@@ -157,7 +163,8 @@ pub struct Replica {
     /// How often it was started again.
     pub restarts: u32,
     /// Why it is so.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
 }
 
 /// A node.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::text::label_key;
+use crate::{message, status::Message, text::label_key};
 
 /// Labels of one object.
 const MAX_LABELS: usize = 256;
@@ -27,13 +27,28 @@ pub struct Problem {
     /// Where in the spec, such as `template.container.ports[0].target`.
     pub path: String,
     /// What, and what would be right.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
+}
+
+impl Problem {
+    /// A field whose value is not valid.
+    pub fn invalid(path: impl fmt::Display, detail: impl fmt::Display) -> Self {
+        Self { path: path.to_string(), message: message!(InvalidValue { detail }) }
+    }
+
+    /// The message, after the path of the field.
+    pub fn with_path(&self) -> Message {
+        if self.path.is_empty() {
+            return self.message.clone();
+        }
+        message!(InvalidField { path: self.path }).because(&self.message)
+    }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let colon = if self.path.is_empty() { "" } else { ": " };
-        write!(f, "{}{colon}{}", self.path, self.message)
+        self.with_path().fmt(f)
     }
 }
 
@@ -43,7 +58,7 @@ pub struct Problems(pub(crate) Vec<Problem>);
 
 impl Problems {
     pub(crate) fn add(&mut self, path: impl fmt::Display, message: impl Into<String>) {
-        self.0.push(Problem { path: path.to_string(), message: message.into() });
+        self.0.push(Problem::invalid(path, message.into()));
     }
 
     /// Adds the message when what must hold does not.

@@ -9,6 +9,7 @@ use crate::{
     rollout::CanaryPolicy,
     route::IngressPort,
     service::{ServiceSpec, TemplateVersion},
+    status::Message,
     time::ClusterTime,
 };
 
@@ -72,8 +73,8 @@ pub struct Release {
     /// What became of it.
     pub result: ReleaseResult,
     /// Why, in words.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// Its pre-deploy hook has not succeeded: no replica has ever run it, and none may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unprepared: bool,

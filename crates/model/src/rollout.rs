@@ -8,6 +8,7 @@ use crate::{
     container::{ContainerSpec, MountSource},
     hook::Hook,
     service::{Mode, ServiceSpec, TemplateVersion},
+    status::{Message, Reason, ReasonCode},
     task::Task,
     time::ClusterTime,
 };
@@ -415,7 +416,8 @@ pub struct Rollout {
     /// The earliest time of the next batch (the `delay` between batches).
     pub next_batch_at: ClusterTime,
     /// Why it is paused or was rolled back, in words.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// When it fails as a whole. `None` until the managers have computed it: at the start, and anew after a pause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<ClusterTime>,
@@ -442,25 +444,25 @@ pub struct Rollout {
     pub hook_waits: bool,
 }
 
-/// Follows the number of replicas that have failed, in the message of a rollout that has ended.
-/// Managers of older versions write the same words.
-pub const FAILED: &str = " failed";
-/// The same for those that it has passed over.
-pub const SKIPPED: &str = " skipped because their node is down or paused";
-
 impl Rollout {
-    /// Whether its message counts replicas that failed. That of a rollback says first why it went
-    /// back, which often has the word too.
+    /// Whether the rollout has ended with replicas that failed.
     pub fn counts_failures(&self) -> bool {
-        self.message.split("; ").filter_map(|part| part.split_once(FAILED)).any(|(count, rest)| {
-            count.parse::<usize>().is_ok() && (rest.is_empty() || rest.ends_with(SKIPPED))
+        self.message.parts().iter().any(|part| part.is(ReasonCode::ReplicasFailed))
+    }
+
+    /// Whether the rollout has ended without the replicas of nodes that are down or paused.
+    pub fn has_skipped(&self) -> bool {
+        self.message.parts().iter().any(|part| {
+            matches!(
+                part.reason(),
+                Some(Reason::ReplicasSkipped { .. } | Reason::ReplicasFailed { skipped: 1.., .. })
+            )
         })
     }
 
-    /// Whether it is done although replicas failed, as its policy allows. Its message counts them.
+    /// Whether the rollout is done although replicas failed, as its policy allows.
     pub fn has_gone_past_failures(&self) -> bool {
-        let behind_count = self.message.trim_start_matches(|c: char| c.is_ascii_digit());
-        self.state == RolloutState::Done && behind_count.starts_with(FAILED)
+        self.state == RolloutState::Done && self.message.is(ReasonCode::ReplicasFailed)
     }
 
     /// The hook that runs now: no replica changes before it has succeeded.
@@ -519,8 +521,8 @@ display_as_stored!(RolloutStep);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::container::{Mount, PortSpec};
     use crate::{
+        container::{Mount, PortSpec},
         probe::{Check, Diagnosis, DiagnosisBy, Probe},
         route::IngressPort,
     };

@@ -16,6 +16,7 @@ use crate::{
     route::{NetworkRoute, PeerRoute, RouteVersion, ServiceRoute},
     sealed::Clear,
     service::{ImagePin, RestartPolicy, Slot, TemplateVersion},
+    status::Message,
     storage::SlotData,
     task::{DesiredState, Observed},
     time::WallTime,
@@ -310,6 +311,9 @@ pub enum AgentMessage {
         fetch: TaskId,
         /// The outcome.
         outcome: Result<(), String>,
+        /// The reason of the error; agents of 0.3 send none.
+        #[serde(default, skip_serializing_if = "Message::is_empty")]
+        why: Message,
     },
     /// An image that was to be fetched is tried again: the last try failed.
     FetchDelayed {
@@ -513,9 +517,6 @@ pub enum FileAnswer {
     /// Not on this node, and why.
     Never(String),
 }
-
-/// Begins what an agent says of a bind mount whose path it lacks.
-pub const BIND_MISSING: &str = "bind source path does not exist";
 
 /// An image that a node is to have before a task that needs it comes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

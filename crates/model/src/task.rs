@@ -9,6 +9,7 @@ use crate::{
     id::{Generation, NodeId, ServiceId, TaskId},
     route::NetworkAddress,
     service::{Service, Slot, TemplateVersion},
+    status::{Message, ReasonCode},
     storage::Storage,
     time::ClusterTime,
 };
@@ -35,18 +36,8 @@ impl DesiredState {
     }
 }
 
-/// What agents say of a task whose image is being pulled, as long as nothing has gone wrong.
-pub const PULLING: &str = "pulling the image";
 /// After a run of this length, the next end of a container has nothing to do with earlier ones.
 pub const STEADY_RUN: Duration = Duration::from_secs(600);
-/// Begins the message of a task whose stop has failed, and is tried again.
-pub const DOES_NOT_END: &str = "its container does not end";
-/// Part of what they say of a task whose `on-standby` or `on-resume` command has failed.
-pub const HOOK_FAILED: &str = "hook failed";
-/// Begins the message of a task that [`Task::is_held_since_restore`].
-pub const REPLACED_BEFORE_RESTORE: &str = "replaced before the managers' restore or recovery";
-/// How the message of a task begins that was rejected because its node cannot get the image.
-pub const NO_IMAGE: &str = "image ";
 
 /// What is observed of a task. The states before [`Completed`](Self::Completed) may come and go with attempts; the
 /// terminal ones are final.
@@ -120,19 +111,14 @@ pub struct Exit {
     /// The kernel killed it for memory.
     pub oom: bool,
     /// The cause in words.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
 }
 
-/// Ends the message of a container that was wanted running, and that its engine told to stop.
-pub const STOPPED_FROM_OUTSIDE: &str = "; stopped from outside, by hand or with its engine";
-/// Ends the message of one that was found ended, with a code that the end of its engine brings.
-pub const FOUND_ENDED: &str = " (often: its machine or engine went down)";
-
 impl Exit {
-    /// Whether the end says nothing of the container's program. Stored exits record that only in
-    /// their message.
+    /// Whether the end says nothing of the container's program.
     pub fn is_from_outside(&self) -> bool {
-        self.message.ends_with(STOPPED_FROM_OUTSIDE) || self.message.ends_with(FOUND_ENDED)
+        self.message.has(ReasonCode::StoppedFromOutside) || self.message.has(ReasonCode::FoundEnded)
     }
 }
 
@@ -184,7 +170,8 @@ pub struct Observed {
     /// The image that runs, as the engine names it (an id or a digest); shared by the tasks that run it.
     pub image: Arc<str>,
     /// Why it is in this state, in words; empty where the state says all.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// How the newest attempt ended.
     pub exit: Option<Box<Exit>>,
     /// At most [`MAX_ATTEMPTS_KEPT`] ended attempts, oldest first.
@@ -211,7 +198,9 @@ impl Observed {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FilterCount {
     /// Such as "constraint node.labels.gpu==a100" or "memory".
-    pub filter: String,
+    #[serde(flatten, with = "crate::status::wire::filter")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::status::wire::filter::Fields"))]
+    pub filter: Message,
     /// Nodes that passed every earlier filter and failed this one.
     pub nodes: u32,
 }
@@ -222,7 +211,8 @@ pub struct FilterCount {
 #[serde(default)]
 pub struct PendingReason {
     /// A sentence.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// Nodes that were looked at.
     pub nodes: u32,
     /// How each filter reduced them, in the order of application.
@@ -311,7 +301,8 @@ pub struct Fault {
     /// When that was noted.
     pub at: ClusterTime,
     /// In words.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
 }
 
 impl Task {
@@ -337,7 +328,7 @@ impl Task {
     /// Whether its node holds it back: it is a writer that the managers know from a restored state,
     /// and that may have been replaced since.
     pub fn is_held_since_restore(&self) -> bool {
-        self.is_active() && self.observed.message.starts_with(REPLACED_BEFORE_RESTORE)
+        self.is_active() && self.observed.message.is(ReasonCode::ReplacedBeforeRestore)
     }
 
     /// Marks its own release on its node as [`Unconfirmed`].

@@ -13,8 +13,10 @@ use crate::{
     declared::{Declaration, Declared},
     hidden::{HIDDEN, concealed_option},
     id::{NodeId, ServiceId},
+    message,
     problems::{Problems, labels},
     sealed::Clear,
+    status::Message,
     text,
     time::ClusterTime,
 };
@@ -340,25 +342,17 @@ impl VolumeSpec {
     }
 
     /// That a restore by hook was cut off, and the ways on, in words.
-    pub fn why_partial(&self) -> Option<String> {
+    pub fn why_partial(&self) -> Option<Message> {
         let name = &self.name;
-        self.load.filter(|load| load.is_cut).map(|_| {
-            format!(
-                "a restore by hook failed or was cut off, and may have left a part of the data: restore it again, \
-                 or `orchctl volume backup {name}` if the data is right"
-            )
-        })
+        self.load.filter(|load| load.is_cut).map(|_| message!(RestoreIncomplete { volume: name }))
     }
 
     /// That its schedule is [suspended](Self::backup_suspended), and the ways on, in words.
-    pub fn why_suspended(&self) -> Option<String> {
+    pub fn why_suspended(&self) -> Option<Message> {
         let (name, hook) = (&self.name, self.hook_flag());
-        self.scheduled().filter(|_| self.backup_suspended).map(|_| {
-            format!(
-                "its scheduled backups are suspended, since it was removed, lost, restored in part or got another home; they go on after `orchctl volume backup {name}` if the data there is right, \
-                 or else after `orchctl volume restore {name}{hook}`"
-            )
-        })
+        self.scheduled()
+            .filter(|_| self.backup_suspended)
+            .map(|_| message!(BackupsSuspended { volume: name, flags: hook }))
     }
 
     /// What an advised `volume restore` needs besides: its backups may be dumps.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::NodeId;
+use crate::{id::NodeId, message, status::Message};
 
 /// The state of a copy. A copy that is present and in order has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,6 @@ pub fn confirm_command(volume: &str, node: &str) -> String {
 }
 
 /// Why a node refuses to create a container.
-pub fn missing_message(volume: &str) -> String {
-    format!("volume {volume} is missing on this node, and an empty one is not created in its place")
+pub fn missing_message(volume: &str) -> Message {
+    message!(VolumeMissingOnNode { volume })
 }

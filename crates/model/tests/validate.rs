@@ -38,7 +38,7 @@ fn paths(problems: &[Problem]) -> Vec<&str> {
 fn check(path: &str, says: &str, change: impl FnOnce(&mut ServiceSpec)) {
     let problems = with(change);
     assert_eq!(paths(&problems), [path], "{problems:?}");
-    assert!(problems[0].message.contains(says), "{}", problems[0]);
+    assert!(problems[0].message.as_str().contains(says), "{}", problems[0]);
 }
 
 fn port(target: u16, published: u16) -> PortSpec {
@@ -418,7 +418,7 @@ fn an_unknown_template_with_spaces_is_warned_of_and_stays_valid() {
         assert_eq!(with(set(value)), [], "0.2 took {value}");
         let warnings = lint(set(value));
         assert_eq!(paths(&warnings), ["template.container.env.A"], "{value}");
-        assert!(warnings[0].message.contains(".Task.Name"), "{}", warnings[0]);
+        assert!(warnings[0].message.as_str().contains(".Task.Name"), "{}", warnings[0]);
     }
     assert_eq!(lint(set("{{ .Task.Slot }} {{.Node.ID}} {{ .Values.x }} {{")), []);
 }
@@ -542,6 +542,6 @@ fn an_octal_mode_of_a_tmpfs_that_is_written_as_a_decimal_number_is_warned_of() {
         let mount = Mount { source, target: "/t".into(), read_only: false, cache: false, shared: false };
         lint(|spec| spec.template.container.mounts.push(mount))
     };
-    assert!(warnings(1777)[0].message.ends_with("write 1023"));
+    assert!(warnings(1777)[0].message.as_str().ends_with("write 1023"));
     assert_eq!([0, 0o555, 0o1777, 0o2770, 700].map(|mode| warnings(mode).len()), [0, 0, 0, 0, 1]);
 }

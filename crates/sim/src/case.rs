@@ -6,6 +6,7 @@ use std::{
     sync::Once,
 };
 
+use model::status::scramble_messages;
 use planted::Bug;
 
 use crate::{Knobs, Report, World};
@@ -36,9 +37,13 @@ impl Case {
         Self { knobs: self.knobs.with_nodes(nodes), ..self }
     }
 
-    /// Lives through it. A panic is a violation like any other.
+    /// Lives through it, with all messages scrambled: no decision may depend on their words. A panic is
+    /// a violation like any other.
     pub fn live(&self) -> Report {
-        self.run(World::new(self.seed, self.knobs.clone()))
+        scramble_messages(true);
+        let report = self.run(World::new(self.seed, self.knobs.clone()));
+        scramble_messages(false);
+        report
     }
 
     /// As [`live`](Self::live), with a trace in words.

@@ -5,6 +5,7 @@ use model::{
     id::RequestId,
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, Reply, Request, Response},
+    status::ReasonCode,
     validate::validate_request,
 };
 
@@ -190,7 +191,7 @@ impl World {
                         self.try_again(operation, None);
                     }
                     ErrorCode::Internal => {
-                        self.violate("internal", error.message, vec![format!("m{manager}")]);
+                        self.violate("internal", format!("{:?}", error.message), vec![format!("m{manager}")]);
                     }
                     _ => self.settled(operation, Err(error)),
                 }
@@ -425,7 +426,7 @@ fn outcome_of(ask: Ask, result: &Result<Reply, ApiError>) -> Outcome {
             (ErrorCode::NotFound, _) => Outcome::Missing,
             (ErrorCode::AlreadyExists, _) => Outcome::Exists,
             // Says something of another service's release.
-            (ErrorCode::Conflict, _) if error.message.contains("is needed again if") => Outcome::Unknown,
+            (ErrorCode::Conflict, _) if error.has(ReasonCode::PortKeptForRollback) => Outcome::Unknown,
             (ErrorCode::Conflict, _) => Outcome::Conflict,
             _ => Outcome::Unknown,
         },

@@ -14,8 +14,10 @@ use model::{
     id::{DeployTokenId, RequestId},
     identity::Identity,
     issuer::{Issuer, IssuerSpec},
+    message,
     registry::Secret,
     request::{ApiError, ErrorCode, Reply, Request, Response},
+    status::ReasonCode,
     time::ClusterTime,
 };
 
@@ -240,7 +242,8 @@ impl Exchanges {
         issuers: &[Issuer],
         now: ClusterTime,
     ) -> Result<ExchangeRequest, ApiError> {
-        let refused = |why: &str| ApiError::new(ErrorCode::Unauthenticated, why);
+        let refused =
+            |detail: &str| ApiError::new(ErrorCode::Unauthenticated, message!(IdTokenInvalid { detail }));
         let (number, token) = self.token(&exchange).ok_or_else(|| refused("no ID token"))?;
         let issuer = issuers.iter().find(|issuer| issuer.spec.url == url(token.issuer));
         let issuer = issuer.ok_or_else(|| refused("the issuer is not declared here"))?;
@@ -297,7 +300,7 @@ impl Exchanges {
                 ..
             }) => (*id, *expires),
             Ok(other) => return Some(format!("ID token {number} was answered {:?}", other.response)),
-            Err(error) if token.ids.len() == 1 && error.message.contains("was used already") => {
+            Err(error) if token.ids.len() == 1 && error.has(ReasonCode::IdTokenUsed) => {
                 return Some(format!("who asked again with ID token {number} was told that it was used"));
             }
             Err(_) => return None,

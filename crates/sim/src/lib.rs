@@ -94,6 +94,9 @@ pub fn check_case(case: &Case) -> Report {
         return report;
     }
     let (traced, _) = case.live_with_trace();
-    assert_eq!(report.trace_hash, traced.trace_hash, "seed {seed} took another course the second time");
+    assert_eq!(
+        report.trace_hash, traced.trace_hash,
+        "seed {seed} took another course the second time: is something decided by the words of a message?"
+    );
     traced
 }

@@ -5,6 +5,7 @@ use model::{
     audit::Origin,
     id::MemberId,
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, Reply, Request},
 };
 
@@ -361,7 +362,10 @@ impl World {
         } else {
             host.disk.kill();
         }
-        let lost = ApiError::new(ErrorCode::Unavailable, "the connection to the manager was lost");
+        let lost = ApiError::new(
+            ErrorCode::Unavailable,
+            message!(TransportRefused { detail: "the connection to the manager was lost" }),
+        );
         for caller in process.callers.into_values() {
             self.answer_later(caller, manager, Err(lost.clone()));
         }
@@ -438,8 +442,10 @@ impl World {
         let caller = Caller::Operation { operation, attempt };
         let Some((identity, request_id, request)) = self.clients.wire(operation) else { return };
         if self.refuses_asker(manager, operation) {
-            let refused =
-                ApiError::new(ErrorCode::Unauthenticated, "its certificate is of a former authority");
+            let refused = ApiError::new(
+                ErrorCode::Unauthenticated,
+                message!(TransportRefused { detail: "its certificate is of a former authority" }),
+            );
             return self.answer_later(caller, manager, Err(refused));
         }
         let origin = Origin::new(Some("10.0.0.7".to_owned()), None);
@@ -483,7 +489,10 @@ impl World {
         let Some(process) = leads else { return Ok((identity.clone(), request)) };
         let identity = match identity {
             Identity::Bearer(id) => process.core.proven(*id, |_| true).ok_or_else(|| {
-                ApiError::new(ErrorCode::Unauthenticated, "the deploy token is not accepted")
+                ApiError::new(
+                    ErrorCode::Unauthenticated,
+                    message!(TransportRefused { detail: "the deploy token is not accepted" }),
+                )
             })?,
             other => other.clone(),
         };
@@ -508,7 +517,10 @@ impl World {
     pub(crate) fn request(&mut self, manager: usize, caller: Caller, input: impl FnOnce(u64) -> Input) {
         let host = &mut self.managers[manager];
         let Some(process) = host.process.as_mut() else {
-            let lost = ApiError::new(ErrorCode::Unavailable, "the manager is not reached");
+            let lost = ApiError::new(
+                ErrorCode::Unavailable,
+                message!(TransportRefused { detail: "the manager is not reached" }),
+            );
             self.answer_later(caller, manager, Err(lost));
             return;
         };

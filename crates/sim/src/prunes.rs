@@ -10,6 +10,7 @@ use model::{
     container::{ContainerSpec, Mount, MountSource},
     request::Request,
     service::{FailureAction, Mode, ServiceSpec, UpdateOrder},
+    status::{Message, Reason},
 };
 use store::Store;
 
@@ -71,8 +72,22 @@ impl Prunes {
     /// The confirmation that `orchctl why` names for one of the services, if it names any.
     fn confirmation(&mut self, store: &Store) -> Option<Request> {
         let volume = *self.rng.pick(&PRUNED).expect("not empty");
-        let (why, command) = (control::explain(store, volume), format!("volume set-home {volume} "));
-        let named = why.iter().find_map(|line| line.split_once(&command)?.1.split([' ', ',']).next())?;
+        let why = control::explain(store, volume);
+        let named = why.iter().flat_map(Message::reasons).find_map(|reason| match reason {
+            Reason::ConfirmStart { volume: own, node, .. }
+            | Reason::ConfirmReplicaStart { volume: own, node, .. }
+            | Reason::VolumesApart { other: own, here: node, .. }
+            | Reason::MachineJoinedAgain { volume: own, id: node, .. }
+            | Reason::ReadsOtherCopy { volume: own, there: node, .. } => {
+                (own == volume).then_some(node.as_str())
+            }
+            Reason::HomeRemoved { volume: own, .. }
+            | Reason::HomeUnknown { volume: own }
+            | Reason::WaitsForEmptyHome { volume: own, .. }
+            | Reason::HomeUnclear { volume: own, .. }
+            | Reason::HomeUnclearForReplicas { volume: own, .. } => (own == volume).then_some("NODE"),
+            _ => None,
+        })?;
         let node = if named == "NODE" { self.any_node(store) } else { named.to_owned() };
         Some(Request::SetVolumeHome { volume: volume.to_owned(), node })
     }

@@ -11,6 +11,7 @@ use model::{
     cluster::{ClusterSettings, UNKNOWN_HOME},
     request::Request,
     service::{Mode, RolloutState},
+    status::ReasonCode,
 };
 use seal::Keyring;
 use store::Store;
@@ -226,7 +227,7 @@ impl World {
             .filter(|task| task.service == service.id)
             .filter_map(|task| task.pending.as_deref());
         let is_unknown = settings.volume_homes.get(name) == Some(&UNKNOWN_HOME)
-            || pending.any(|reason| reason.message.contains("have a volume"));
+            || pending.any(|reason| reason.message.has(ReasonCode::VolumeOnSeveralNodes));
         if is_unknown || held.is_some_and(|task| task.node != Some(home)) {
             restores.replaced.retain(|(own, ..)| *own != name);
             let volume_homes = [(name.to_owned(), home)].into();

@@ -9,6 +9,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use model::{
     cluster::{Authority, MAX_FORMER},
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode, ReenrolRequest, Reply, Request, Response, Successor},
     sealed::Clear,
 };
@@ -184,7 +185,8 @@ pub(crate) fn verified(
             (None, Request::RotateAuthority { current, successor })
         }
         Request::Reenrol(shown) => {
-            let denied = |why: &str| ApiError::new(ErrorCode::Denied, why.to_owned());
+            let denied =
+                |detail: &str| ApiError::new(ErrorCode::Denied, message!(TransportRefused { detail }));
             let mut parts = shown.certificate.split('|').skip(1);
             let (Some(issuer), Some(over), Some(node)) = (parts.next(), parts.next(), parts.next()) else {
                 return Err(denied("no certificate"));

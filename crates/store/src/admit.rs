@@ -14,6 +14,7 @@ use model::{
     job::JobStatus,
     policy::{Policy, Quota, Refusal, Verb, admit, docker_roles, host, ports::OwnPorts, quota, review},
     service::{CanaryPolicy, Mode, Promotion, RolloutState, Service, ServiceSpec, TemplateVersion},
+    status::{ObjectRef, SubjectKind},
 };
 
 use crate::Store;
@@ -353,12 +354,12 @@ impl Store {
     }
 
     /// The quotas of these policies that what is there exceeds, if any.
-    pub fn beyond_quotas(&self, policies: &[Policy]) -> Option<(String, Refusal)> {
+    pub fn beyond_quotas(&self, policies: &[Policy]) -> Option<(ObjectRef, Refusal)> {
         let counted = self.counted_by_quotas();
         let all: Vec<quota::Change<'_>> = counted.iter().map(|it| (None, &*it.spec)).collect();
         let breaches = quota::judge(policies, &all, &[], self.nodes.len() as u64);
-        let what = "services together".to_owned();
-        (!breaches.is_empty()).then(|| (what.clone(), Refusal { what, breaches }))
+        let what = SubjectKind::Cluster.named("services together");
+        (!breaches.is_empty()).then(|| (what.clone(), Refusal { what: what.to_string(), breaches }))
     }
 
     /// The declaration that somebody brings with a command, in which way and in place of which. What only counts replicas, and what managers
@@ -432,28 +433,28 @@ impl Store {
 
     /// Services and crons that would be refused if they came today under these policies, each as `kind name`; with `asks_owners` as if
     /// a team brought them that may name only what is its own.
-    pub fn out_of_policy(&self, policies: &[Policy], asks_owners: bool) -> Vec<(String, Refusal)> {
+    pub fn out_of_policy(&self, policies: &[Policy], asks_owners: bool) -> Vec<(ObjectRef, Refusal)> {
         let own_ports = &self.own_ports();
         self.refused_at(&host::Site { policies, own_ports, is_admin: false, asks_owners })
     }
 
     /// The part of [`Self::out_of_policy`] that today's policies would refuse to an admin too.
-    pub fn out_of_policy_for_admins(&self) -> Vec<(String, Refusal)> {
+    pub fn out_of_policy_for_admins(&self) -> Vec<(ObjectRef, Refusal)> {
         let (policies, own_ports) = (self.policies(), &self.own_ports());
         self.refused_at(&host::Site { policies, own_ports, is_admin: true, asks_owners: false })
     }
 
-    fn refused_at(&self, site: &host::Site<'_>) -> Vec<(String, Refusal)> {
-        let verdict = |what: String, spec: &ServiceSpec| {
+    fn refused_at(&self, site: &host::Site<'_>) -> Vec<(ObjectRef, Refusal)> {
+        let verdict = |what: ObjectRef, spec: &ServiceSpec| {
             let mut breaches = review(spec, site.policies);
             breaches.extend(host::findings(spec, site));
-            (!breaches.is_empty()).then(|| (what.clone(), Refusal { what, breaches }))
+            (!breaches.is_empty()).then(|| (what.clone(), Refusal { what: what.to_string(), breaches }))
         };
         let is_over =
             |service: &model::service::Service| service.job.as_ref().is_some_and(|job| job.is_over());
         let services = self.services.values().filter(|service| !service.removing && !is_over(service));
         let services = services.filter_map(|service| {
-            let what = format!("service {}", service.spec.name);
+            let what = SubjectKind::Service.named(&service.spec.name);
             match service.job.as_ref().and_then(|job| job.cron) {
                 // It is the cron's, which is told of by itself.
                 Some(run) if self.crons.contains_key(&run.cron) => None,
@@ -462,7 +463,7 @@ impl Store {
             }
         });
         let crons = self.crons.values().filter_map(|cron| {
-            verdict(format!("cron {}", cron.spec.name), &named(&cron.spec.job, &cron.spec.name))
+            verdict(SubjectKind::Cron.named(&cron.spec.name), &named(&cron.spec.job, &cron.spec.name))
         });
         services.chain(crons).collect()
     }

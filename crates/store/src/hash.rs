@@ -6,9 +6,12 @@
 //! twice and byte by byte that was a third of all work. A multiplication carries only upwards, so the end mixes downwards
 //! too: the hashes of objects are summed, and two differences in a highest bit would cancel out.
 
-use std::fmt::{self, Display};
+use std::{
+    fmt::{self, Display},
+    sync::LazyLock,
+};
 
-use model::legacy::UNHASHED_FIELDS;
+use model::{legacy::UNHASHED_FIELDS, status::wire};
 use serde::{
     Serialize, Serializer,
     ser::{
@@ -94,14 +97,14 @@ macro_rules! widened {
     };
 }
 
-impl Serializer for &mut Hasher {
+impl<'a> Serializer for &'a mut Hasher {
     type Ok = ();
     type Error = fmt::Error;
     type SerializeSeq = Self;
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
     type SerializeTupleVariant = Self;
-    type SerializeMap = Self;
+    type SerializeMap = Entries<'a>;
     type SerializeStruct = Self;
     type SerializeStructVariant = Self;
 
@@ -205,8 +208,8 @@ impl Serializer for &mut Hasher {
         Ok(self)
     }
 
-    fn serialize_map(self, len: Option<usize>) -> Result<Self, fmt::Error> {
-        self.length(len)
+    fn serialize_map(self, len: Option<usize>) -> Result<Entries<'a>, fmt::Error> {
+        Ok(Entries { is_struct: len.is_none(), hasher: self.length(len)? })
     }
 
     fn serialize_struct(self, _name: &'static str, _len: usize) -> Result<Self, fmt::Error> {
@@ -231,14 +234,10 @@ impl Serializer for &mut Hasher {
 
 /// The compound kinds differ in the names of their methods only.
 macro_rules! compound {
-    ($name:ident, $method:ident $(, $key:ident)?) => {
+    ($name:ident, $method:ident) => {
         impl $name for &mut Hasher {
             type Ok = ();
             type Error = fmt::Error;
-
-            $(fn $key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), fmt::Error> {
-                key.serialize(&mut **self)
-            })?
 
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), fmt::Error> {
                 value.serialize(&mut **self)
@@ -273,9 +272,54 @@ compound!(SerializeSeq, serialize_element);
 compound!(SerializeTuple, serialize_element);
 compound!(SerializeTupleStruct, serialize_field);
 compound!(SerializeTupleVariant, serialize_field);
-compound!(SerializeMap, serialize_value, serialize_key);
+
 compound!(named SerializeStruct);
 compound!(named SerializeStructVariant);
+
+/// The entries of a map, or the fields of a struct that has a flattened one: serde writes that as a
+/// map of unknown length.
+struct Entries<'a> {
+    hasher: &'a mut Hasher,
+    is_struct: bool,
+}
+
+/// The hashes of the names of the fields that are left out.
+static UNHASHED: LazyLock<Vec<u64>> =
+    LazyLock::new(|| UNHASHED_FIELDS.iter().chain(&wire::FIELDS).map(name_hash).collect());
+
+fn name_hash<T: Serialize + ?Sized>(name: &T) -> u64 {
+    object_hash(Table::Cluster, name)
+}
+
+impl SerializeMap for Entries<'_> {
+    type Ok = ();
+    type Error = fmt::Error;
+
+    fn serialize_entry<K: Serialize + ?Sized, V: Serialize + ?Sized>(
+        &mut self,
+        key: &K,
+        value: &V,
+    ) -> Result<(), fmt::Error> {
+        match self.is_struct {
+            true if UNHASHED.contains(&name_hash(key)) => return Ok(()),
+            true => {}
+            false => self.serialize_key(key)?,
+        }
+        self.serialize_value(value)
+    }
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), fmt::Error> {
+        key.serialize(&mut *self.hasher)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), fmt::Error> {
+        value.serialize(&mut *self.hasher)
+    }
+
+    fn end(self) -> Result<(), fmt::Error> {
+        Ok(())
+    }
+}
 
 #[cfg(test)]
 mod tests {

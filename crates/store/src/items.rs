@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use model::{
     item::{Item, ItemKind},
     login::LoginMethod,
-    obstacle::{SETTLE, TASK_OR_WAY_BACK},
+    message,
     sealed::{DataKeys, KeyId},
     service::{Service, ServiceSpec},
+    status::Message,
 };
 
 use crate::Store;
@@ -71,31 +72,28 @@ impl Store {
     }
 
     /// Who mounts an item or would after a way back, or presents it as a certificate, each in words. Linear in the number of kept releases.
-    pub fn item_users(&self, kind: ItemKind, name: &str) -> impl Iterator<Item = String> {
+    pub fn item_users(&self, kind: ItemKind, name: &str) -> impl Iterator<Item = Message> {
         let certified = self.certified_by(name).filter(move |_| kind == ItemKind::Secret);
-        let certified = certified
-            .map(|service| format!("it is the certificate of a port of service \"{}\"", service.spec.name));
+        let certified = certified.map(|service| message!(UsedAsCertificate { service: service.spec.name }));
         let services = self.services().filter_map(move |service| user(service, kind, name));
         let crons = self
             .crons()
             .filter(move |cron| cron.spec.job.template.container.mounts_item(kind, name).next().is_some());
-        let crons = crons.map(|cron| format!("cron \"{}\" mounts it", cron.spec.name));
+        let crons = crons.map(|cron| message!(MountedByCron { cron: cron.spec.name }));
         certified.chain(services).chain(crons).chain(self.own_uses_of_item(kind, name))
     }
 
     /// What the cluster itself needs an item for, each in words.
-    pub fn own_uses_of_item(&self, kind: ItemKind, name: &str) -> impl Iterator<Item = String> {
+    pub fn own_uses_of_item(&self, kind: ItemKind, name: &str) -> impl Iterator<Item = Message> {
         let cluster = self.cluster().filter(|_| kind == ItemKind::Secret);
         let repository = cluster.filter(|cluster| cluster.settings.volume_repository == name);
-        let repository =
-            repository.map(|_| "it opens the snapshots of volumes (orchctl volume repository)".to_owned());
+        let repository = repository.map(|_| message!(UsedByRepository));
         let alerts = cluster.into_iter().flat_map(|cluster| cluster.alerts.iter());
         let alerts = alerts.filter(move |alert| alert.spec.secret.as_deref() == Some(name));
-        let alerts = alerts.map(|alert| format!("alert \"{}\" is sent with it", alert.spec.name));
+        let alerts = alerts.map(|alert| message!(UsedByAlert { alert: alert.spec.name }));
         let acme = cluster.into_iter().flat_map(|cluster| cluster.acme.iter());
         let acme = acme.filter(move |acme| acme.spec.key.as_deref() == Some(name));
-        let acme =
-            acme.map(|acme| format!("it is the key of the account at ACME authority \"{}\"", acme.spec.name));
+        let acme = acme.map(|acme| message!(UsedByAcme { authority: acme.spec.name }));
         repository.into_iter().chain(alerts).chain(acme)
     }
 
@@ -107,24 +105,20 @@ impl Store {
     }
 }
 
-fn user(service: &Service, kind: ItemKind, name: &str) -> Option<String> {
+fn user(service: &Service, kind: ItemKind, name: &str) -> Option<Message> {
     let of = &service.spec.name;
     if service.spec.template.container.mounts_item(kind, name).next().is_some() {
-        return Some(format!("service \"{of}\" mounts it"));
+        return Some(message!(MountedByService { service: of }));
     }
     let mut releases = service.releases.iter();
     let kept =
         releases.find(|release| release.spec.template.container.mounts_item(kind, name).next().is_some());
     match kept {
-        Some(release) => Some(format!(
-            "service \"{of}\" keeps release {} that mounts it, so that it can be brought back; it is forgotten as further \
-             releases come, or with all others to return to by: {SETTLE} {of}",
-            release.number.0
-        )),
+        Some(release) => Some(message!(ItemKeptForRelease { service: of, release: release.number.0 })),
         None => {
             let mut containers = service.containers();
             let any = containers.any(|container| container.mounts_item(kind, name).next().is_some());
-            any.then(|| format!("{TASK_OR_WAY_BACK} of service \"{of}\" mounts it"))
+            any.then(|| message!(ItemKeptForRollback { service: of }))
         }
     }
 }

@@ -80,11 +80,12 @@ impl<'de> Deserialize<'de> for RequestRing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::message;
 
     #[test]
     fn words_of_a_refusal_are_no_part_of_the_hash() {
         let gain = |outcome| RequestRing::default().record(RequestId(1), outcome);
-        let refused = |words: &str| gain(Err(Rejection::Conflict(words.into())));
+        let refused = |words: &str| gain(Err(Rejection::Conflict(message!(LoggedError { detail: words }))));
         assert_eq!(refused("as 0.2 said it"), refused("as it is said now"));
         assert_ne!(refused(""), gain(Ok(Answer::Done)));
     }

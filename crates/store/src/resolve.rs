@@ -6,6 +6,7 @@ use model::{
     access::{User, find_user},
     command::Rejection,
     id::{NetworkId, NodeId, ServiceId, TaskId},
+    message,
     network::Network,
     node::Node,
     service::{Service, Slot},
@@ -140,9 +141,7 @@ fn only<T>(
         0 => String::new(),
         count => format!(" and {count} more"),
     };
-    Err(Rejection::Conflict(format!(
-        "{kind} \"{reference}\" is ambiguous: {one}, {other}{more}; write the whole id"
-    )))
+    Err(Rejection::Conflict(message!(AmbiguousReference { kind, reference, one, other, more })))
 }
 
 pub(crate) fn missing(kind: &str, name: impl ToString) -> Rejection {

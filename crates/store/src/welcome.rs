@@ -13,6 +13,7 @@ use model::{
     time::ClusterTime,
 };
 
+use model::{message, status::Message};
 use planted::Bug;
 
 use crate::Store;
@@ -71,31 +72,18 @@ impl Store {
             Identity::Deployer { .. } if planted::is(Bug::TokenOutlivesRemoval) => Ok(()),
             Identity::Deployer { id, name, job } => match self.deploy_token(*id).map(|token| token.expires) {
                 Some(expires) if expires > at => Ok(()),
-                Some(_) if job.is_some() => Err(unwelcome(format!(
-                    "the session of deploy binding \"{name}\" has ended; ask again with a fresh ID token"
-                ))),
-                None if job.is_some() => Err(unwelcome(format!(
-                    "the session of deploy binding \"{name}\" has ended: its time is over, or the binding or its issuer was \
-                     removed or changed"
-                ))),
-                Some(_) => Err(unwelcome(format!(
-                    "deploy token \"{name}\" has expired; ask an administrator for a new one"
-                ))),
-                None => Err(unwelcome(format!(
-                    "deploy token \"{name}\" was removed; ask an administrator for a new one"
-                ))),
+                Some(_) if job.is_some() => Err(unwelcome(message!(PipelineSessionExpired { name }))),
+                None if job.is_some() => Err(unwelcome(message!(PipelineSessionEnded { name }))),
+                Some(_) => Err(unwelcome(message!(DeployTokenHasExpired { name }))),
+                None => Err(unwelcome(message!(DeployTokenRemoved { name }))),
             },
             Identity::User { id, name } => self.known_user(*id, name).and_then(|user| still_in(user, at)),
             Identity::Operator { .. }
                 if identity.is_init_admin() && self.cluster().is_some_and(|it| it.init_revoked) =>
             {
-                Err(unwelcome(
-                    "the certificate of orch-manager init was revoked; use an admin's context, or orchctl \
-                     --socket as root on a manager"
-                        .into(),
-                ))
+                Err(unwelcome(message!(InitCertificateRevoked)))
             }
-            Identity::Bearer(_) => Err(unwelcome("nobody has verified this deploy token".into())),
+            Identity::Bearer(_) => Err(unwelcome(message!(DeployTokenUnverified))),
             Identity::Service { name, task, node } => self.known_container(name, *task, *node).map(drop),
             // Their certificates are judged by `is_revoked` when they ask, and what they are told applies whatever becomes of them.
             Identity::Manager(_)
@@ -111,15 +99,12 @@ impl Store {
     /// # Errors
     /// [`Rejection::Unwelcome`], with what to do.
     pub fn known_user(&self, id: UserId, name: &str) -> Result<&User, Rejection> {
-        let user = self.user(id).filter(|user| user.spec.name == name).ok_or_else(|| {
-            unwelcome(format!(
-                "user {name} is not (or no longer) of this cluster: its certificate is worth nothing; ask an admin"
-            ))
-        })?;
+        let user = self
+            .user(id)
+            .filter(|user| user.spec.name == name)
+            .ok_or_else(|| unwelcome(message!(UserUnknown { name })))?;
         if user.disabled {
-            return Err(unwelcome(format!(
-                "user {name} is disabled; ask an admin: orchctl user update {name} --enable"
-            )));
+            return Err(unwelcome(message!(UserDisabled { name })));
         }
         Ok(user)
     }
@@ -131,9 +116,9 @@ impl Store {
     pub fn known_container(&self, name: &str, task: TaskId, node: NodeId) -> Result<&Service, Rejection> {
         let task = self.task(task).filter(|task| task.node == Some(node) && task.desired.has_container());
         let service = task.and_then(|task| self.service(task.service));
-        service.filter(|service| service.spec.name == name).ok_or_else(|| {
-            unwelcome(format!("its node speaks for service {name} and has no task of it (any more)"))
-        })
+        service
+            .filter(|service| service.spec.name == name)
+            .ok_or_else(|| unwelcome(message!(NodeWithoutTask { name })))
     }
 
     /// Whether a change is within what its identity may ever do (invariant I21), on the state that it is applied to.
@@ -154,7 +139,7 @@ impl Store {
             Command::SteerRollout { id, step: RolloutStep::Abort, .. } => {
                 scope.returns(*id, None, &ReleaseNote::default())
             }
-            _ => Err(scope.beyond("it may change the image of one service and nothing else")),
+            _ => Err(scope.beyond(message!(TokenForImagesOnly))),
         }
     }
 
@@ -202,7 +187,7 @@ impl Scope<'_> {
 
     fn may(&self, verb: DeployVerb) -> Result<(), Rejection> {
         let allowed = self.token.spec.allow.contains(&verb);
-        if allowed { Ok(()) } else { Err(self.beyond(&format!("it may not {verb}"))) }
+        if allowed { Ok(()) } else { Err(self.beyond(message!(TokenLacksVerb { verb }))) }
     }
 
     /// The token's service; `None` when there is no such service any more, which applying the change says better.
@@ -211,27 +196,26 @@ impl Scope<'_> {
         if service.spec.name == self.token.spec.service {
             return Ok(Some(service));
         }
-        Err(self.beyond(&format!("it is for service \"{}\" only", self.token.spec.service)))
+        Err(self.beyond(message!(TokenOfOtherService { service: self.token.spec.service })))
     }
 
     fn only_image(&self, differs: &[&str], image: &str) -> Result<(), Rejection> {
         if !differs.is_empty() {
-            return Err(self
-                .beyond(&format!("it may change the image alone, and this changes {}", differs.join(", "))));
+            return Err(self.beyond(message!(TokenChangesMore { fields: differs.join(", ") })));
         }
         if !self.token.spec.holds(image) {
-            return Err(self.beyond(&format!("it is for images of {} only", self.token.spec.image)));
+            return Err(self.beyond(message!(TokenOfOtherImage { image: self.token.spec.image })));
         }
         Ok(())
     }
 
     fn obeys_freezes(&self, note: &ReleaseNote) -> Result<(), Rejection> {
         let obeys = note.despite_freeze.is_none();
-        if obeys { Ok(()) } else { Err(self.beyond("it may not override a freeze")) }
+        if obeys { Ok(()) } else { Err(self.beyond(message!(TokenCannotOverrideFreeze))) }
     }
 
-    fn beyond(&self, why: &str) -> Rejection {
-        unwelcome(format!("{} does not allow this: {why}", self.token.title()))
+    fn beyond(&self, why: Message) -> Rejection {
+        unwelcome(message!(BeyondToken { token: self.token.title(), why }))
     }
 }
 
@@ -240,12 +224,12 @@ fn still_in(user: &User, at: ClusterTime) -> Result<(), Rejection> {
     match &user.origin {
         Some(origin) if origin.expires <= at => {
             let name = &user.spec.name;
-            Err(unwelcome(format!("the login of user {name} has ended: orchctl login")))
+            Err(unwelcome(message!(LoginExpired { name })))
         }
         _ => Ok(()),
     }
 }
 
-fn unwelcome(why: String) -> Rejection {
+fn unwelcome(why: Message) -> Rejection {
     Rejection::Unwelcome(why)
 }

@@ -12,6 +12,7 @@ use model::{
     network::Network,
     node::Node,
     service::{Service, Slot},
+    status::Message,
     task::Task,
     time::ClusterTime,
 };
@@ -216,26 +217,26 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub fn event(&mut self, kind: EventKind, message: impl Into<String>) {
+    pub fn event(&mut self, kind: EventKind, message: impl Into<Message>) {
         let revision = Revision { index: self.generation.0, ordinal: self.ordinal };
         self.ordinal = self.ordinal.saturating_add(1);
         let gain = self.store.events.push(Event { revision, at: self.at, kind, message: message.into() });
         self.store.sum = self.store.sum.wrapping_add(gain);
     }
 
-    pub fn service_event(&mut self, service: &Service, change: ObjectChange, message: impl Into<String>) {
+    pub fn service_event(&mut self, service: &Service, change: ObjectChange, message: impl Into<Message>) {
         let kind = EventKind::Service { id: service.id, name: service.spec.name.clone(), change };
         self.event(kind, message);
     }
 
-    pub fn rollout_event(&mut self, service: &Service, message: impl Into<String>) {
+    pub fn rollout_event(&mut self, service: &Service, message: impl Into<Message>) {
         if let Some(rollout) = &service.rollout {
             let name = service.spec.name.clone();
             self.event(EventKind::Rollout { service: service.id, name, state: rollout.state }, message);
         }
     }
 
-    pub fn task_event(&mut self, task: &Task, message: impl Into<String>) {
+    pub fn task_event(&mut self, task: &Task, message: impl Into<Message>) {
         let service = self.store.services.get(&task.service);
         let kind = EventKind::Task {
             id: task.id,
@@ -249,20 +250,20 @@ impl<'a> Writer<'a> {
         self.event(kind, message);
     }
 
-    pub fn node_event(&mut self, node: &Node, change: ObjectChange, message: impl Into<String>) {
+    pub fn node_event(&mut self, node: &Node, change: ObjectChange, message: impl Into<Message>) {
         let name = node.facts.hostname.clone();
         self.event(EventKind::Node { id: node.id, name, change, state: node.state }, message);
     }
 
-    pub fn member_event(&mut self, member: &Member, change: ObjectChange, message: impl Into<String>) {
+    pub fn member_event(&mut self, member: &Member, change: ObjectChange, message: impl Into<Message>) {
         self.event(EventKind::Member { id: member.id, name: member.name.clone(), change }, message);
     }
 
-    pub fn network_event(&mut self, network: &Network, change: ObjectChange, message: impl Into<String>) {
+    pub fn network_event(&mut self, network: &Network, change: ObjectChange, message: impl Into<Message>) {
         self.event(EventKind::Network { id: network.id, name: network.spec.name.clone(), change }, message);
     }
 
-    pub fn token_event(&mut self, id: TokenId, change: ObjectChange, message: impl Into<String>) {
+    pub fn token_event(&mut self, id: TokenId, change: ObjectChange, message: impl Into<Message>) {
         self.event(EventKind::Token { id, change }, message);
     }
 

@@ -11,8 +11,9 @@ use model::{
     alert::Told,
     overview::{Level, Overview, Problem},
     printable::printable,
-    request::{Request as Question, Response as Answer, Waiting},
+    request::{Request as Question, Response as Answer},
     session::{LogFrame, LogOptions},
+    status::ReasonCode,
     time::ClusterTime,
 };
 use serde::Serialize;
@@ -85,8 +86,8 @@ impl Message {
                 false => (None, Vec::new()),
             };
             let Problem { level, kind, name, summary, since, .. } = (*problem).clone();
-            let is_back = place >= news.new.len() && !summary.starts_with(Waiting::IS_REMOVED);
-            let summary = if is_back { format!("is back; still: {summary}") } else { summary };
+            let is_back = place >= news.new.len() && !summary.is(ReasonCode::Removing);
+            let summary = if is_back { format!("is back; still: {summary}") } else { summary.to_string() };
             let told = news.told.iter().find(|told| told.kind == kind && told.name == name);
             new.push(Cause {
                 level,

@@ -222,6 +222,7 @@ mod tests {
         alert::{Alert, AlertSpec},
         id::Generation,
         identity::Identity,
+        message,
     };
 
     use super::*;
@@ -231,7 +232,7 @@ mod tests {
             level,
             kind: "service".into(),
             name: name.into(),
-            summary: "fails".into(),
+            summary: message!(LoggedError { detail: "fails" }),
             since: at(since),
             restarts: 0,
             reasons: Vec::new(),

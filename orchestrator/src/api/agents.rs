@@ -164,7 +164,7 @@ impl agents_server::Agents for Agents {
         // Whether that node runs it, and what it may ask, is decided for each of its requests.
         let peer = peer.speaking_for(Identity::Service { name, task: TaskId(task), node });
         let place = self.context.bounds.enter(&peer.identity(), peer.address().ip());
-        let place = place.map_err(|error| Status::resource_exhausted(error.message))?;
+        let place = place.map_err(|error| Status::resource_exhausted(error.to_string()))?;
         let (served, carried) = duplex(BUFFER);
         let (from_api, mut to_api) = split(carried);
         let (answers, frames) = mpsc::channel(PIECES);

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use model::{
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode},
 };
 use rpc::keyed_semaphore::{KeyedPermit, KeyedSemaphore};
@@ -56,9 +57,7 @@ impl Bounds {
                 Caller::Known(name) => name.clone(),
                 Caller::At(address) => format!("callers without a certificate at {address}"),
             };
-            let message = format!(
-                "{whose}: {bound} calls are under way, the most there may be at once; retry when some have ended"
-            );
+            let message = message!(TooManyOpenCalls { whose, bound });
             ApiError::new(ErrorCode::Exhausted, message)
         })
     }
@@ -83,7 +82,7 @@ mod tests {
             .collect();
         let refused = bounds.enter(&Identity::Anonymous, here).expect_err("at the bound");
         assert_eq!(refused.code, ErrorCode::Exhausted);
-        assert!(refused.message.contains("127.0.0.1: 256 calls"), "{refused}");
+        assert!(refused.message.as_str().contains("127.0.0.1: 256 calls"), "{refused}");
         bounds.enter(&Identity::Anonymous, there).expect("another address");
         bounds.enter(&ann, here).expect("somebody with a certificate");
         places.pop();

@@ -18,6 +18,7 @@ use model::{
     audit::Origin,
     id::{MemberId, RequestId},
     identity::Identity,
+    message,
     request::{ApiError, Consistency, ErrorCode, Reply, Request as ApiRequest, Response as ApiResponse},
 };
 use pki::{DeployToken, KeyAndCsr, LeafCertificate};
@@ -241,7 +242,7 @@ impl Control {
     pub async fn refuse_login(&self, peer: &Peer) -> ApiError {
         let from = peer.address().ip();
         self.context.backoff.note(from, std::time::Instant::now());
-        let ended = ApiError::new(ErrorCode::Unauthenticated, "this login is over: log in again");
+        let ended = ApiError::new(ErrorCode::Unauthenticated, message!(LoginOver));
         self.context.turn(from).await.map_or_else(error_of, |()| ended)
     }
 
@@ -251,7 +252,7 @@ impl Control {
         request: &ApiRequest,
         consistency: Consistency,
     ) -> Result<Call, ApiError> {
-        let internal = |error: &dyn std::fmt::Display| ApiError::new(ErrorCode::Internal, error.to_string());
+        let internal = |error: &dyn std::fmt::Display| ApiError::internal(error.to_string());
         let request_id = match (request.is_read(), who.request_id) {
             (true, _) => 0,
             (false, Some(id)) => id,
@@ -458,7 +459,11 @@ impl Control {
             self.context.backoff.note(address, std::time::Instant::now());
             // A pipeline reads first, and no refused read has a record of its own.
             if matches!(call.identity, Identity::Bearer(_)) && call.request.is_read() {
-                self.context.reject(address, call.identity.clone(), Status::unauthenticated(&error.message));
+                self.context.reject(
+                    address,
+                    call.identity.clone(),
+                    Status::unauthenticated(error.message.as_str()),
+                );
             }
         }
         error.without_referral()
@@ -635,10 +640,10 @@ impl Leader {
                 Err(status) => Err(unreachable_leader(*member, address, &status)),
             },
             () = deposed => {
-                Err(ApiError::new(ErrorCode::Unavailable, format!("manager {member} at {address} leads no more")))
+                Err(ApiError::new(ErrorCode::Unavailable, message!(LeaderGone { member, address })))
             }
             () = tokio::time::sleep_until(call.deadline) => {
-                let why = format!("the leader, manager {member} at {address}, did not answer in time");
+                let why = message!(LeaderSilent { member, address });
                 Err(ApiError::new(ErrorCode::Deadline, why))
             }
         }
@@ -742,7 +747,7 @@ impl WithoutReferral for ApiError {
         if self.code != ErrorCode::NotLeader {
             return self;
         }
-        let message = "no manager leads right now (no quorum, or an election is under way): retry, or read with orchctl --stale";
+        let message = message!(NoQuorum);
         Self::new(ErrorCode::Unavailable, message)
     }
 }

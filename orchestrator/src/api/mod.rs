@@ -25,6 +25,7 @@ use std::{
 
 use model::{
     identity::Identity,
+    message,
     request::{ApiError, ErrorCode},
     time::WallTime,
 };
@@ -206,5 +207,5 @@ const LAST_ANSWER: Duration = Duration::from_secs(1);
 
 /// A refusal by this daemon while it ends.
 pub fn ending() -> ApiError {
-    ApiError::new(ErrorCode::Unavailable, "this manager is shutting down: ask another one")
+    ApiError::new(ErrorCode::Unavailable, message!(ManagerShuttingDown))
 }

@@ -8,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use model::request::{ApiError, ErrorCode};
+use model::{
+    message,
+    request::{ApiError, ErrorCode},
+};
 use rpc::auth_backoff::source;
 
 /// The share of an address, in bytes a second: ten lists of a thousand services, about a fifth of what one core encodes.
@@ -46,11 +49,8 @@ impl Weights {
         if wait <= LONGEST_WAIT {
             return Ok(wait);
         }
-        let message = format!(
-            "{address} had more answers than its share of {} MiB a second: ask again in {} s, for less or less often",
-            SHARE >> 20,
-            wait.as_secs() + 1
-        );
+        let message =
+            message!(TooManyBytesInFlight { address, share: SHARE >> 20, seconds: wait.as_secs() + 1 });
         Err(ApiError::new(ErrorCode::Exhausted, message))
     }
 
@@ -80,7 +80,10 @@ mod tests {
 
         weights.note(HERE, 60 * second, now);
         let refused = weights.wait(HERE, now).expect_err("an hour of lists in a second");
-        assert!(refused.code == ErrorCode::Exhausted && refused.message.contains("in 64 s"), "{refused}");
+        assert!(
+            refused.code == ErrorCode::Exhausted && refused.message.as_str().contains("in 64 s"),
+            "{refused}"
+        );
         let later = now + Duration::from_secs(64);
         assert_eq!(weights.wait(HERE, later).expect("its share is back"), Duration::ZERO);
     }

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use manager_core::Backup;
-use model::request::{ApiError, ErrorCode, Reply, Response};
+use model::request::{ApiError, Reply, Response};
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::inputs::ReplySink;
@@ -37,8 +37,8 @@ pub fn send(backup: Backup, sink: ReplySink, runtime: Handle) {
     let state = manager_core::encode_state(&state);
     let last = match ::backup::seal((&view, &keyring, &state), &to, &mut parts) {
         Ok(()) => Ok(Response::BackupEnd(Box::new(view))),
-        Err(::backup::SealError::Io(error)) => Err(ApiError::new(ErrorCode::Internal, error.to_string())),
-        Err(error) => Err(ApiError::new(ErrorCode::Invalid, error.to_string())),
+        Err(::backup::SealError::Io(error)) => Err(ApiError::internal(error.to_string())),
+        Err(error) => Err(ApiError::malformed(error)),
     };
     // Whoever is gone needs no end.
     drop(parts.answer(last));

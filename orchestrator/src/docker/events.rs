@@ -16,6 +16,7 @@ use model::{
     item::ItemKind,
     request::{ClusterStatus, Reply, Request, Response as Answer},
     service::RolloutState,
+    status::{Message, Reason},
 };
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
@@ -132,7 +133,10 @@ impl Teller {
             EventKind::Item { kind, name, change } => {
                 let word = if *kind == ItemKind::Secret { "secret" } else { "config" };
                 let seen = self.versions.remove(&(*kind, name.clone()));
-                let said = event.message.strip_prefix("version ").and_then(|number| number.parse().ok());
+                let said = match event.message.reason() {
+                    Some(Reason::ItemUpdated { version }) => Some(*version),
+                    _ => None,
+                };
                 let version: u64 = said.or(seen).unwrap_or(1);
                 if *change == ObjectChange::Updated {
                     self.versions.insert((*kind, name.clone()), version);
@@ -172,7 +176,7 @@ impl Teller {
     /// Ours also tell of what managers note in a service, and twice of its removal: when its tasks
     /// stop, and when they have. Only the message says which it was: the service may have changed
     /// again since, or be gone. A way back is told by the event of its rollout.
-    fn of_service(&mut self, id: ServiceId, change: ObjectChange, message: &str) -> Option<&'static str> {
+    fn of_service(&mut self, id: ServiceId, change: ObjectChange, message: &Message) -> Option<&'static str> {
         match change {
             ObjectChange::Created => Some("create"),
             ObjectChange::Removed => {
@@ -229,8 +233,12 @@ mod tests {
             (ObjectChange::Created, "created", 1),
         ] {
             let kind = EventKind::Item { kind: ItemKind::Secret, name: "db".into(), change };
-            let event =
-                Event { revision: Revision::default(), at: ClusterTime(0), kind, message: message.into() };
+            let event = Event {
+                revision: Revision::default(),
+                at: ClusterTime(0),
+                kind,
+                message: model::legacy::translate(message),
+            };
             let told = teller.told(&event).expect("it is told");
             assert_eq!(told["Actor"]["ID"], item_id(ItemKind::Secret, "db", version), "{message}");
         }

@@ -29,7 +29,7 @@ pub struct Notes {
 impl Notes {
     /// Refuses it because of the field at `path`.
     pub fn problem(&self, path: &str, message: impl Into<String>) {
-        self.problems.borrow_mut().push(Problem { path: path.to_owned(), message: message.into() });
+        self.problems.borrow_mut().push(Problem::invalid(path, message.into()));
     }
 
     /// Goes on, and says so.

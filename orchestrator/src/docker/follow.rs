@@ -15,6 +15,7 @@ use futures_util::{
 use model::{
     id::{NodeId, ServiceId, TaskId},
     job::JobStatus,
+    message,
     node::NodeState,
     request::{ApiError, ErrorCode, LogSource, Request, Response, ServiceView},
     session::{LogFrame, LogOptions},
@@ -135,7 +136,7 @@ impl Follower {
                     // However long that took, lines get their turn.
                     self.looks.reset();
                     if !goes_on && self.warnings.is_empty() {
-                        let incomplete = |gap| Err(ApiError::new(ErrorCode::Unavailable, gap));
+                        let incomplete = |detail: String| Err(ApiError::new(ErrorCode::Unavailable, message!(LogsIncomplete { detail })));
                         return self.gap.take().map_or(Ok(None), incomplete);
                     }
                 }
@@ -200,7 +201,7 @@ impl Follower {
         match self.caller.logs(task.to_string(), options).await {
             Ok((sources, frames)) => self.take((&sources, frames)),
             Err(error) if is_final(&error) => return Err(error),
-            Err(error) => self.tasks.entry(task).or_default().problem = Some(error.message),
+            Err(error) => self.tasks.entry(task).or_default().problem = Some(error.to_string()),
         }
         Ok(())
     }

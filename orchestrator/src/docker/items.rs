@@ -15,6 +15,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use model::{
     container::ContainerSpec,
     item::{ItemKind, ItemSpec},
+    message,
     request::{ApiError, ErrorCode, ItemView, Request, Response},
     sealed::Clear,
 };
@@ -80,7 +81,7 @@ async fn create(caller: Caller, kind: ItemKind, body: Body) -> Result<(StatusCod
     let name = spec.name.clone();
     change(&caller, Request::CreateItem { spec, value }).await.map_err(|error| match error.code {
         ErrorCode::AlreadyExists => {
-            ApiError::new(ErrorCode::AlreadyExists, format!("{kind} {name} already exists"))
+            ApiError::new(ErrorCode::AlreadyExists, message!(ItemExists { kind, name }))
         }
         _ => error,
     })?;

@@ -13,7 +13,7 @@ use axum::{
 use futures_util::{Stream, StreamExt as _, stream};
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    request::{ApiError, ErrorCode, LogSource, ServiceView},
+    request::{ApiError, LogSource, ServiceView},
     session::{LogFrame, LogOptions},
     task::{Observed, TaskState},
 };
@@ -98,7 +98,7 @@ async fn read(
         let pieces = follow(caller.clone(), view, options, (&sources, frames)).filter_map(move |next| {
             std::future::ready(match next {
                 Ok((task, node, frame)) => shape.piece(&frame, &details(service, task, node)),
-                Err(error) => shape.incomplete(&[error.message]),
+                Err(error) => shape.incomplete(&[error.to_string()]),
             })
         });
         return Ok(shape.response(pieces));
@@ -144,7 +144,7 @@ fn since(params: &Params) -> Result<Option<Duration>, ApiError> {
 }
 
 fn number(name: &str) -> ApiError {
-    ApiError::new(ErrorCode::Invalid, format!("{name}: a number is expected here"))
+    ApiError::malformed(format!("{name}: a number is expected here"))
 }
 
 /// How lines are wanted.

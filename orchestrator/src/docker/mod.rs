@@ -41,7 +41,6 @@ use model::{
     hash::Fnv,
     id::ServiceId,
     item::ItemKind,
-    obstacle::Obstacle,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceRow, ServiceView},
     service::{RolloutStep, Service},
     stack::{KEPT_FOR_USERS, NAMESPACE},
@@ -180,7 +179,7 @@ impl From<ApiError> for Refusal {
         };
         // Clients show the message and nothing else.
         let message = match &error.problems[..] {
-            [] | [_] => error.message,
+            [] | [_] => error.message.to_string(),
             all => all.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
         };
         Self { status, message }
@@ -247,7 +246,7 @@ async fn remove(
     let crons: Vec<Cron> = caller.look(Question::ListCrons).await?.try_into()?;
     // Nothing is forgotten for a removal that is refused anyway.
     let preview = caller.ask(Question::Preview(Box::new(question.clone()))).await;
-    let may_help = preview.is_err_and(|error| Obstacle::WayBack.is_in(&error.message));
+    let may_help = preview.is_err_and(|error| error.message.is_kept_for_rollback());
     let mut declared =
         rows.iter().map(|row| &row.service.spec).chain(crons.iter().map(|cron| &cron.spec.job));
     if may_help && !declared.any(|spec| uses(&spec.template.container)) {

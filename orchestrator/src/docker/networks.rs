@@ -7,6 +7,7 @@ use axum::{Json, body::Body, extract::Path};
 use model::{
     command::Answer as Outcome,
     container::ContainerSpec,
+    message,
     network::{Network, NetworkSpec},
     request::{ApiError, ErrorCode, NetworkView, Request, Response},
 };
@@ -75,9 +76,7 @@ pub async fn create(caller: Caller, body: Body) -> Result<(StatusCode, Json<Valu
     let (spec, warnings) = read(&declaration(&caller, body).await?)?;
     let name = spec.name.clone();
     let created = change(&caller, Request::CreateNetwork(spec)).await.map_err(|error| match error.code {
-        ErrorCode::AlreadyExists => {
-            ApiError::new(ErrorCode::AlreadyExists, format!("network with name {name} already exists"))
-        }
+        ErrorCode::AlreadyExists => ApiError::new(ErrorCode::AlreadyExists, message!(NetworkExists { name })),
         _ => error,
     });
     let Outcome::Network { id } = created? else { return Err(unexpected().into()) };
@@ -250,6 +249,6 @@ mod tests {
             assert_eq!(with(name, value).expect_err(name).problems[0].path, name);
             assert!(with(name, usual).expect("valid").1.is_empty(), "{name}");
         }
-        assert!(with("Ingress", json!(true)).expect_err("refused").message.starts_with("Ingress"));
+        assert!(with("Ingress", json!(true)).expect_err("refused").message.as_str().starts_with("Ingress"));
     }
 }

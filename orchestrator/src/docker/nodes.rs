@@ -8,8 +8,8 @@ use model::{
     hash::Fnv,
     id::NodeId,
     node::{Availability, Node, NodeState},
-    obstacle::ASK_AGAIN,
     request::{ApiError, ClusterStatus, MemberStatus, NodeChange, NodeView, Request},
+    status::ReasonCode,
 };
 use serde_json::{Value, json};
 
@@ -71,7 +71,11 @@ pub async fn update(
     // Nodes are judged one at a time, Ansible labels several at once, and no client asks again.
     for _ in 1..ATTEMPTS {
         match caller.ask(request.clone()).await {
-            Err(error) if error.message.ends_with(ASK_AGAIN) => tokio::time::sleep(PAUSE).await,
+            Err(error)
+                if error.has(ReasonCode::NodeChangeInProgress) || error.has(ReasonCode::ChangeInProgress) =>
+            {
+                tokio::time::sleep(PAUSE).await
+            }
             answer => return Ok(answer.map(drop)?),
         }
     }

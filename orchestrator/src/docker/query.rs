@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::{FromRequestParts, Query};
 use http::request::Parts;
-use model::request::{ApiError, ErrorCode};
+use model::request::ApiError;
 use serde_json::Value;
 
 use super::Refusal;
@@ -153,7 +153,7 @@ impl Filters {
 }
 
 fn invalid(message: String) -> ApiError {
-    ApiError::new(ErrorCode::Invalid, message)
+    ApiError::malformed(message)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use axum::{Extension, Json, body::Body, extract::Path, response::IntoResponse};
 use model::{
     command::Answer as Outcome,
     id::{Generation, ServiceId},
+    message,
     network::Network,
     registry::HUB,
     request::{ApiError, ClusterStatus, ErrorCode, NodeView, Request, Response, ServiceRow, ServiceView},
@@ -206,8 +207,7 @@ async fn create_with(
     let created =
         change(caller, Request::CreateService(spec.into())).await.map_err(|error| match error.code {
             ErrorCode::AlreadyExists => {
-                let message =
-                    format!("name conflicts with an existing object: service {name} already exists");
+                let message = message!(ServiceExists { name });
                 ApiError::new(ErrorCode::AlreadyExists, message)
             }
             _ => advised(error),
@@ -242,7 +242,9 @@ pub async fn update(
             }
             let instead = format!("say orchctl service rollback {} --keep-migration", service.spec.name);
             if let Some(why) = service.unclear_way_back() {
-                return Err(ApiError::new(ErrorCode::Conflict, why).into());
+                return Err(
+                    ApiError::new(ErrorCode::Conflict, message!(MigrationNotKept { detail: why })).into()
+                );
             }
             passes_no_migration(&service, None, &instead)?;
             (Request::RollbackService(reference), Vec::new())
@@ -388,8 +390,7 @@ async fn taken(caller: &Caller, of: Option<&Service>) -> Result<Vec<u16>, ApiErr
 
 /// A name for a service that nobody named: of its image, and letters that no other has.
 fn unnamed(image: &str) -> Result<String, ApiError> {
-    let number =
-        crate::entropy::number().map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+    let number = crate::entropy::number().map_err(|error| ApiError::internal(error.to_string()))?;
     let image = image.rsplit('/').next().unwrap_or_default();
     let word: String = image.chars().take_while(char::is_ascii_alphanumeric).take(20).collect();
     let word = if word.is_empty() { "service".to_owned() } else { word.to_lowercase() };
@@ -457,7 +458,7 @@ fn status(rollout: &Rollout) -> Value {
         RolloutState::Done => "completed",
         RolloutState::RolledBack => "rollback_completed",
     };
-    let message = match (&*rollout.message, rollout.state) {
+    let message = match (rollout.message.as_str(), rollout.state) {
         ("", RolloutState::Done) => "update completed",
         ("", RolloutState::RolledBack) => "rollback completed",
         ("", RolloutState::AwaitingPromotion) => "its canaries wait to be promoted: see orchctl why",

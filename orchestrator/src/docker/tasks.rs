@@ -15,6 +15,7 @@ use model::{
     container::Protocol,
     hash::Fnv,
     id::{NodeId, ServiceId, TaskId},
+    message,
     node::NodeState,
     request::{ErrorCode, NodeView, Request, ServiceRow, TaskFilter, TaskRow},
     service::{Mode, Service, ServiceSpec, Slot},
@@ -238,7 +239,7 @@ fn hold_back(observed: &mut Observed, spec: &ServiceSpec, filling: &[&str]) {
     let is_filling = spec.template.container.volumes().any(|name| filling.contains(&name));
     if is_filling && spec.failover.is_some() && observed.is_healthy() {
         observed.health = Health::Unready;
-        observed.message = "its data is still being read from a backup".into();
+        observed.message = message!(EndpointRestoring);
     }
 }
 
@@ -274,7 +275,7 @@ fn rows(service: &Service, task: &Task, scene: &Scene) -> Vec<Value> {
             "State": if attempt.exit.code == 0 && !attempt.exit.oom { "complete" } else { "failed" },
             "Message": "finished",
             // One that was stopped for its health may end with 0.
-            "Err": if attempt.exit.code == 0 { attempt.exit.message.clone() } else { reason(&attempt.exit) },
+            "Err": if attempt.exit.code == 0 { attempt.exit.message.to_string() } else { reason(&attempt.exit) },
             "ContainerStatus": { "ContainerID": attempt.container, "PID": 0, "ExitCode": attempt.exit.code },
             "PortStatus": {},
         });
@@ -393,16 +394,16 @@ fn error(task: &Task) -> String {
     match (&task.pending, observed.state) {
         (Some(pending), TaskState::Pending) => format!("no suitable node ({})", pending.message),
         (_, TaskState::Failed) => {
-            observed.exit.as_ref().map_or_else(|| observed.message.clone(), |exit| reason(exit))
+            observed.exit.as_ref().map_or_else(|| observed.message.to_string(), |exit| reason(exit))
         }
         (_, TaskState::Running) if task.desired == DesiredState::Standby => "stands by for a rollback".into(),
         (_, TaskState::Running) if matches!(observed.health, Health::Unready | Health::Unhealthy) => {
-            observed.message.clone()
+            observed.message.to_string()
         }
         (_, TaskState::Completed | TaskState::Stopped | TaskState::Stopping | TaskState::Running) => {
             String::new()
         }
-        _ => observed.message.clone(),
+        _ => observed.message.to_string(),
     }
 }
 

@@ -6,6 +6,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use model::{
     dashboard::{self, SessionChange},
     deployer::TokenDigest,
+    message,
     request::{ApiError, ErrorCode, Request},
 };
 use rpc::identity::Peer;
@@ -51,7 +52,9 @@ impl Caller {
     pub async fn redeem_token(&self, certificate: &[u8], token: &[u8; 32]) -> Result<[u8; 32], ApiError> {
         // A wrong token costs a log entry, so an address that has failed waits first.
         let turn = self.control.context.turn(self.who.peer.address().ip()).await;
-        turn.map_err(|refusal| ApiError::new(ErrorCode::Exhausted, refusal.message()))?;
+        turn.map_err(|refusal| {
+            ApiError::new(ErrorCode::Exhausted, message!(TooManyAttempts { detail: refusal.message() }))
+        })?;
         let opened = self.open_session(certificate, Some(dashboard::digest(certificate, token))).await;
         if opened.as_ref().is_err_and(|error| error.code == ErrorCode::Unauthenticated) {
             self.control.refuse_login(&self.who.peer).await;
@@ -81,9 +84,9 @@ impl Caller {
     pub(super) async fn check_session(&self) -> Result<(), ApiError> {
         let Some(session) = self.session else { return Ok(()) };
         match self.see(Request::CheckSession(session), false).await {
-            Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Unauthenticated) => Err(
-                ApiError::new(ErrorCode::Unauthenticated, "the dashboard session has ended; log in again"),
-            ),
+            Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Unauthenticated) => {
+                Err(ApiError::new(ErrorCode::Unauthenticated, message!(DashboardSessionEnded)))
+            }
             _ => Ok(()),
         }
     }
@@ -108,7 +111,7 @@ impl Caller {
         certificate: &[u8],
         token: Option<TokenDigest>,
     ) -> Result<[u8; 32], ApiError> {
-        let key = entropy::bytes().map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+        let key = entropy::bytes().map_err(|error| ApiError::internal(error.to_string()))?;
         let change = SessionChange::Open { session: dashboard::digest(certificate, &key), token };
         let holder = claimed_by(&self.control, &self.who.peer, certificate).await?;
         holder.ask(Request::ChangeSession(change)).await?;

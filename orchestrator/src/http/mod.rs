@@ -25,9 +25,11 @@ use model::{
     deployer::TokenDigest,
     event::Revision,
     identity::Identity,
+    message,
     request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Request as Question, Response as Answer},
     service::{Service, TemplateVersion},
     session::{LogFrame, LogOptions},
+    status::Reason,
     validate::Problem,
 };
 use pki::{CaCertificate, Fingerprint};
@@ -107,7 +109,7 @@ fn number(key: &[u8], what: &[u8]) -> u64 {
 
 /// The cluster answered something else than was asked: a defect of ours.
 pub fn unexpected() -> ApiError {
-    ApiError::new(ErrorCode::Internal, "an unexpected answer of the cluster")
+    ApiError::internal("an unexpected answer of the cluster")
 }
 
 /// Who asks by the handshake alone, whatever the request shows beside it: for whoever logs in.
@@ -176,7 +178,7 @@ impl Caller {
         let news = self.control.context.shared.authority.borrow().clone();
         let known = news.and_then(|news| CaCertificate::all_from_pem(&news.bundle).ok());
         let first = known.as_ref().and_then(|all| all.first()).map(CaCertificate::fingerprint);
-        first.ok_or_else(|| ApiError::new(ErrorCode::Unavailable, "this manager has only just started"))
+        first.ok_or_else(|| ApiError::new(ErrorCode::Unavailable, message!(ManagerStarting)))
     }
 
     /// Whether everybody may see the overview.
@@ -348,12 +350,11 @@ impl Caller {
         let limit = if self.who.peer.identity() == Identity::Anonymous { SMALL_CALL } else { MAX_CALL };
         let refused = |message| ApiError::new(ErrorCode::Invalid, message);
         let read = timeout(BODY_PATIENCE, read(body, limit)).await;
-        let read =
-            read.map_err(|_elapsed| refused("the body of the request did not arrive in time".into()))?;
-        let read = read.map_err(|error| refused(format!("the body of the request: {error}")))?;
+        let read = read.map_err(|_elapsed| refused(message!(BodyTimeout)))?;
+        let read = read.map_err(|error| refused(message!(BodyUnreadable { error })))?;
         read.ok_or_else(|| Refusal {
             status: StatusCode::PAYLOAD_TOO_LARGE,
-            error: refused(format!("the body of the request has more than {limit} bytes")),
+            error: refused(message!(BodyTooLarge { limit })),
         })
     }
 }
@@ -402,24 +403,33 @@ impl From<ApiError> for Refusal {
 
 impl From<Vec<Problem>> for Refusal {
     fn from(problems: Vec<Problem>) -> Self {
-        let message = match &problems[..] {
-            [only] => only.to_string(),
-            all => format!("{} problems", all.len()),
-        };
-        ApiError { problems, ..ApiError::new(ErrorCode::Invalid, message) }.into()
+        ApiError::from(problems).into()
     }
 }
+
+/// The page of the manual that has an entry for each reason.
+const REASONS: &str = "/docs/reasons.md";
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self { status, error } = self;
-        let details = json!({
-            "title": status.canonical_reason(),
-            "status": status.as_u16(),
-            "detail": error.message,
-            "code": error.code,
-            "problems": error.problems,
+        let reason =
+            error.message.reason().map(Reason::name).filter(|name| !name.is_empty()).unwrap_or("Unknown");
+        let mut details = json!({
+        "type": format!("{REASONS}#{}", reason.to_ascii_lowercase()),
+        "title": status.canonical_reason(),
+        "status": status.as_u16(),
+        "detail": error.message.as_str(),
+        "code": error.code,
+        "reason": reason,
+        "metadata": {},
+        "problems": error.problems,
         });
+        let fields = json!(error.message).as_object().cloned().unwrap_or_default();
+        fields
+            .into_iter()
+            .filter(|(name, _)| name != "message")
+            .for_each(|(name, value)| details[name] = value);
         let mut response = (status, Json(details)).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
@@ -444,5 +454,5 @@ pub fn passes_no_migration(
         "release {number} came with a migration, which is not undone. Nothing was changed; if the older release \
          works with the database as it is now, {instead}"
     );
-    Err(ApiError::new(ErrorCode::Invalid, message))
+    Err(ApiError::malformed(message))
 }

@@ -12,6 +12,7 @@ use model::{
     binding::{ExchangeRequest, JobClaims, Proof},
     deployer::TokenDigest,
     issuer::Issuer,
+    message,
     registry::Secret,
     request::{ApiError, ErrorCode},
     time::ClusterTime,
@@ -44,8 +45,7 @@ pub async fn judge(
     let named = token.unverified_issuer();
     let issuer = issuers.iter().find(|issuer| issuer.spec.url == named).ok_or_else(|| {
         let named: String = named.chars().take(128).collect();
-        let message =
-            format!("the ID token is of issuer {named:?}, which is not declared here (orchctl issuer ls)");
+        let message = message!(IssuerUnknown { named: format!("{named:?}") });
         ApiError::new(ErrorCode::Unauthenticated, message)
     })?;
     let spec = &issuer.spec;
@@ -54,7 +54,7 @@ pub async fn judge(
     let fetch = tokio::spawn(async move { keys.of(&of.url, of.authority.as_deref(), &key).await });
     let fetched = tokio::time::timeout(PATIENCE, fetch).await.ok().and_then(Result::ok);
     let keys = fetched.unwrap_or_else(|| Err("it has not answered yet".into())).map_err(|why| {
-        let message = format!("the keys of issuer \"{}\" cannot be fetched: {why}", spec.name);
+        let message = message!(IssuerUnreachable { name: spec.name, detail: why });
         ApiError::new(ErrorCode::Unavailable, message)
     })?;
     let expected = Expected { issuer: &spec.url, audience: &spec.audience, max_age: MAX_AGE };
@@ -71,7 +71,7 @@ pub async fn judge(
 }
 
 fn refused(refusal: Refusal) -> ApiError {
-    ApiError::new(ErrorCode::Unauthenticated, refusal.to_string())
+    ApiError::new(ErrorCode::Unauthenticated, message!(IdTokenInvalid { detail: refusal }))
 }
 
 /// Tells one ID token of one issuer from every other.

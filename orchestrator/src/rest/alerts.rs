@@ -5,6 +5,7 @@ use axum::response::IntoResponse;
 use model::{
     alert::{AlertView, TEST},
     cluster::{Object, ObjectKind},
+    message,
     request::{ApiError, ErrorCode, ExecEnd, Request as Question},
 };
 
@@ -23,8 +24,6 @@ pub async fn test(caller: Caller, Path(name): Path<String>, _: Params<Nothing>) 
         ExecEnd { outcome: "a message is sent".into(), ..ExecEnd::new(caller.identity(), TEST, &name) };
     let _ = caller.control().context.execs.ended.send(Question::NoteExec(Box::new(note))).await;
     let sent = alerts::test(&caller, &alert).await;
-    sent.map_err(|why| {
-        ApiError::new(ErrorCode::Conflict, format!("alert \"{name}\" is not delivered: {why}"))
-    })?;
+    sent.map_err(|why| ApiError::new(ErrorCode::Conflict, message!(AlertTestFailed { name, detail: why })))?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

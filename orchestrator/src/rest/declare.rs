@@ -15,6 +15,7 @@ use model::{
     cron::CronSpec,
     declared::Unit,
     item::{ItemKind, ItemSpec},
+    message,
     network::NetworkSpec,
     node::NodeSpec,
     registry::{Login, LoginKind, RegistrySpec},
@@ -74,8 +75,7 @@ fn whole<T: Serialize + DeserializeOwned>(tree: Value) -> serde_json::Result<Val
 }
 
 fn read_back<T: DeserializeOwned>(whole: &Value) -> Result<T, Refusal> {
-    serde_json::from_value(whole.clone())
-        .map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()).into())
+    serde_json::from_value(whole.clone()).map_err(|error| ApiError::internal(error.to_string()).into())
 }
 
 impl Kind {
@@ -135,7 +135,7 @@ impl Kind {
         match job.map(declaration::read) {
             Some(Ok(loaded)) => whole["job"] = json!(loaded.spec),
             Some(Err(wrong)) => {
-                wrong.iter().for_each(|wrong| problems.add(&format!("job.{}", wrong.path), &*wrong.message));
+                wrong.iter().for_each(|wrong| problems.add(&format!("job.{}", wrong.path), &wrong.message));
             }
             None => {}
         }
@@ -250,7 +250,7 @@ impl Kind {
             Is::Object(ObjectKind::Volume) => tree = json!(read_back::<VolumeSpec>(&tree)?.as_declared()),
             _ => self.take_shown(&mut tree),
         }
-        self.whole(tree).map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()).into())
+        self.whole(tree).map_err(|error| ApiError::internal(error.to_string()).into())
     }
 
     /// A whole declaration for people: its kind and name, and what differs from the defaults, without secrets.
@@ -348,7 +348,7 @@ impl Kind {
                     (None, None) => {
                         let message =
                             format!("a new {kind} has to have one (value_base64 where it is no text)");
-                        Err(vec![Problem { path: "value".into(), message }].into())
+                        Err(vec![Problem::invalid("value", message)].into())
                     }
                     (Some(value), None) => only(Question::CreateItem { spec, value }),
                     (Some(value), Some(_)) => only(Question::UpdateItem {
@@ -372,8 +372,7 @@ impl Kind {
                 })
             }
             (Is::Node, None) => {
-                let message =
-                    format!("there is no node {}: a machine becomes one by orch-agent join", wanted["name"]);
+                let message = message!(NodeNotJoined { wanted: wanted["name"] });
                 Err(ApiError::new(ErrorCode::NotFound, message).into())
             }
             (Is::User, _) => user_changes(read_back(wanted)?, present.map(read_back).transpose()?),
@@ -392,8 +391,7 @@ impl Kind {
         let other = other.filter(|(field, _)| stays(field));
         let message =
             format!("never changes: delete the {}, and declare it anew", self.word.replace('-', " "));
-        let problems: Vec<Problem> =
-            other.map(|(field, _)| Problem { path: field.clone(), message: message.clone() }).collect();
+        let problems: Vec<Problem> = other.map(|(field, _)| Problem::invalid(field, &message)).collect();
         if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
     }
 }
@@ -479,7 +477,10 @@ mod tests {
             let Ok(kind) = Kind::of(kind) else { panic!("there are {kind}") };
             let problems = kind.read("a.example", tree).unwrap_err();
             assert!(problems.iter().any(|problem| problem.path == path), "{problems:?}");
-            assert!(problems.iter().all(|problem| !problem.message.contains("4711")), "{problems:?}");
+            assert!(
+                problems.iter().all(|problem| !problem.message.as_str().contains("4711")),
+                "{problems:?}"
+            );
         }
     }
 }

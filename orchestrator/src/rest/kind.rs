@@ -5,6 +5,7 @@ use model::{
     cluster::ObjectKind,
     id::Generation,
     item::ItemKind,
+    message,
     request::{ApiError, ErrorCode, NodeView, Request as Question, Response, TaskFilter},
 };
 use serde_json::{Value, json};
@@ -97,7 +98,7 @@ impl Kind {
     pub fn of(path: &str) -> Result<Self, Refusal> {
         kinds().find(|kind| kind.path == path).ok_or_else(|| {
             let paths = kinds().map(|kind| kind.path).collect::<Vec<_>>().join(", ");
-            let message = format!("there is no /v1/{path}; there are {paths}");
+            let message = message!(KindUnknown { path, paths });
             ApiError::new(ErrorCode::NotFound, message).into()
         })
     }

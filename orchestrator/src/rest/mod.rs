@@ -34,6 +34,7 @@ use model::{
     audit::Page,
     id::Generation,
     identity::Identity,
+    message,
     request::{ApiError, ClusterStatus, ErrorCode, Request as Question},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -80,11 +81,10 @@ pub fn router(control: Arc<Control>) -> Router {
         .route("/{kind}/{name}", get(objects::read).put(objects::put).delete(objects::delete))
         .method_not_allowed_fallback(async || Refusal {
             status: StatusCode::METHOD_NOT_ALLOWED,
-            error: ApiError::new(ErrorCode::Invalid, "this path has no such method"),
+            error: ApiError::new(ErrorCode::Invalid, message!(MethodNotAllowed)),
         })
         .fallback(async || {
-            let message =
-                "there is no such path; GET /v1 names those of all kinds, and a / in a name is written %2F";
+            let message = message!(PathNotFound);
             Refusal::from(ApiError::new(ErrorCode::NotFound, message))
         })
         .with_state(control);
@@ -137,11 +137,11 @@ fn written(text: Bytes) -> Response {
 }
 
 fn invalid(message: impl Into<String>) -> Refusal {
-    ApiError::new(ErrorCode::Invalid, message).into()
+    ApiError::malformed(message.into()).into()
 }
 
 fn missing(kind: &str, name: &str) -> Refusal {
-    ApiError::new(ErrorCode::NotFound, format!("no {name} among the {kind}")).into()
+    ApiError::new(ErrorCode::NotFound, message!(NotInList { name, kind })).into()
 }
 
 /// The names in a path.
@@ -252,10 +252,10 @@ fn expected(headers: &HeaderMap) -> Result<Option<Expected>, Refusal> {
 /// Refuses a change of something that is not as the caller saw it. `now` is `None` where there is nothing.
 fn check(headers: &HeaderMap, name: &str, now: Option<Generation>) -> Result<(), Refusal> {
     let message = match (expected(headers)?, now) {
-        (Some(Expected::Any | Expected::This(_)), None) => format!("{name} does not exist"),
-        (Some(Expected::None), Some(_)) => format!("{name} exists already"),
+        (Some(Expected::Any | Expected::This(_)), None) => message!(PreconditionAbsent { name }),
+        (Some(Expected::None), Some(_)) => message!(PreconditionPresent { name }),
         (Some(Expected::This(expected)), Some(now)) if expected != now => {
-            format!("{name} changed meanwhile: its ETag is {now}, not {expected}; read it again")
+            message!(PreconditionFailed { name, now, expected })
         }
         _ => return Ok(()),
     };

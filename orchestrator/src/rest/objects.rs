@@ -8,6 +8,7 @@ use model::{
     cluster::ObjectKind,
     node::Availability,
     request::{ErrorCode, NodeChange, NodeView, Preview, Request as Question, Response, TaskFilter},
+    status::Message,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -162,7 +163,8 @@ pub async fn why(caller: Caller, Path((kind, name)): Path<(String, String)>, _: 
         "tasks" => name.clone(),
         _ => return Err(missing(&kind, "explanations")),
     };
-    let sentences: Vec<String> = caller.ask(Question::Explain(reference)).await?.try_into()?;
+    let messages: Vec<Message> = caller.ask(Question::Explain(reference)).await?.try_into()?;
+    let sentences = Vec::from_iter(messages.iter().map(Message::as_str));
     if sentences.is_empty() {
         return Err(missing(&kind, &name));
     }

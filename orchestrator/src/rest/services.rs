@@ -4,10 +4,11 @@ use ::http::{HeaderMap, StatusCode};
 use axum::{body::Body, response::IntoResponse};
 use model::{
     id::Generation,
-    obstacle::Obstacle,
+    message,
     release::ReleaseNote,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceView},
     service::{Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion},
+    status::ReasonCode,
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -76,7 +77,11 @@ async fn shown(caller: &Caller, name: &str, fresh: bool) -> Answered {
 pub async fn read(caller: Caller, Path(name): Path<String>, Params(view): Params<View>) -> Answered {
     if view.spec {
         if caller.is_bearer() {
-            return Err(ApiError::new(ErrorCode::Denied, declaration::PARTIAL).into());
+            return Err(ApiError::new(
+                ErrorCode::Denied,
+                message!(PartialDeclaration { detail: declaration::PARTIAL }),
+            )
+            .into());
         }
         let view = find(&caller, &name, false).await?.ok_or_else(|| missing("services", &name))?;
         return tagged(Some(declared_at(&view.service).0), declaration(&view.service.spec));
@@ -175,7 +180,7 @@ pub async fn put(
             Err(error) => return Err(error.into()),
         }
     }
-    let message = format!("{name} changed {ATTEMPTS} times meanwhile; send it again");
+    let message = message!(ServiceChangedMeanwhile { name, attempts: ATTEMPTS });
     Err(ApiError::new(ErrorCode::Conflict, message).into())
 }
 
@@ -249,7 +254,7 @@ pub async fn roll_back(verb: Verb, given: Body) -> Answered {
     act(verb, given, |service, Back { release, keep_migration }| {
         let release = release.map(TemplateVersion);
         if let Some(why) = service.unclear_way_back().filter(|_| release.is_none()) {
-            return Err(ApiError::new(ErrorCode::Conflict, why + ", or send it as \"release\""));
+            return Err(ApiError::new(ErrorCode::Conflict, message!(RollbackNeedsRelease { detail: why })));
         }
         if !keep_migration {
             passes_no_migration(service, release, KEEP_MIGRATION)?;
@@ -284,7 +289,7 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
     for _ in 1..ATTEMPTS {
         match restart_once(&caller, &name, &headers).await {
             // A release under way took its next step between the question and the change.
-            Err(refusal) if Obstacle::Changed.is_in(&refusal.error.message) => caller.tell_apart(AGAIN),
+            Err(refusal) if refusal.error.has(ReasonCode::GenerationChanged) => caller.tell_apart(AGAIN),
             answer => return answer,
         }
     }
@@ -307,11 +312,7 @@ async fn restart_once(caller: &Caller, name: &str, headers: &HeaderMap) -> Answe
         if is_restart && is_done(caller, &view.service, None).await {
             return accepted(caller, name).await;
         }
-        let message = format!(
-            "release {} of {name} is paused or with its canaries, and a restart would be part of it: first abort, \
-             promote or resume it",
-            view.service.template.0
-        );
+        let message = message!(RestartWouldPromote { view: view.service.template.0, name });
         return Err(ApiError::new(ErrorCode::Conflict, message).into());
     }
     let mut spec = (*view.service.spec).clone();

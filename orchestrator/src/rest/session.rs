@@ -13,7 +13,7 @@ use model::{
     identity::Identity,
     login::{LogInRequest, LoginOffer, OfferKind, Password, Proof},
     registry::Secret,
-    request::{ApiError, ErrorCode, Request as Question, Response as Answer},
+    request::{ApiError, Request as Question, Response as Answer},
 };
 use pki::{DeploySecret, DeployToken, KeyAndCsr, LeafCertificate};
 use serde::Deserialize;
@@ -110,7 +110,7 @@ pub async fn open(
 
 /// The session that a job gets for its ID token, as the text of a deploy token.
 async fn exchange(arrival: &Caller, id_token: Secret, binding: Option<String>) -> Result<String, Refusal> {
-    let random = entropy::bytes().map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+    let random = entropy::bytes().map_err(|error| ApiError::internal(error.to_string()))?;
     let secret = DeploySecret::from_bytes(random);
     let request = ExchangeRequest { id_token, binding, digest: secret.digest(), proof: None };
     let answer = arrival.ask(Question::Exchange(Box::new(request))).await?;
@@ -127,7 +127,7 @@ async fn log_in(
     user: String,
     password: Password,
 ) -> Result<Vec<u8>, Refusal> {
-    let internal = |error: &dyn std::fmt::Display| ApiError::new(ErrorCode::Internal, error.to_string());
+    let internal = |error: &dyn std::fmt::Display| ApiError::internal(error.to_string());
     let pair = KeyAndCsr::generate().map_err(|error| internal(&error))?;
     let (proof, csr) = (Proof::Password { user, password }, pair.csr_pem.clone());
     let answer = arrival.ask(Question::LogIn(Box::new(LogInRequest { method, proof, csr }))).await?;

@@ -7,8 +7,7 @@ use model::request::{ApiError, ErrorCode, Reply};
 use rpc::tls::TlsError;
 use tonic::{Code, Status};
 
-use crate::cluster::ctl::Said;
-use crate::wait;
+use crate::{cluster::ctl::Said, wait};
 
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 const DECISION: Duration = Duration::from_secs(30);
@@ -99,7 +98,7 @@ impl Answer {
 /// The message, with all problems.
 fn words(error: &ApiError) -> String {
     let problems = error.problems.iter().map(|problem| format!("; {problem}"));
-    std::iter::once(error.message.clone()).chain(problems).collect()
+    std::iter::once(error.to_string()).chain(problems).collect()
 }
 
 fn verdict_of(code: ErrorCode) -> Verdict {

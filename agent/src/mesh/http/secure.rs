@@ -18,7 +18,7 @@ use mesh::{
     Table, http as rules,
     table::{HttpRoutes, Port},
 };
-use model::{acme, request::Waiting, route::PortTls};
+use model::{acme, message, route::PortTls, status::Message};
 use pki::CaCertificate;
 use rustls::{
     NamedGroup, ServerConfig,
@@ -56,13 +56,13 @@ struct Loaded {
     /// When the files were written that were read last.
     written: Option<[SystemTime; 2]>,
     certified: Option<Arc<CertifiedKey>>,
-    problem: Option<String>,
+    problem: Option<Message>,
 }
 
 impl Certificates {
     /// Reads what is new or has changed; says what cannot be used. `authority`: the [`bundle`](model::cluster::Authority::bundle) of the
     /// cluster's authority, whose certificates are identities.
-    pub fn reconcile(&self, table: &Table, authority: &str) -> Vec<String> {
+    pub fn reconcile(&self, table: &Table, authority: &str) -> Vec<Message> {
         let Known { loaded: known, presented } = &mut *self.lock();
         let ports = table.ports.iter().filter_map(|(number, port)| match port {
             Port::Http(routes) => {
@@ -74,7 +74,7 @@ impl Certificates {
         // Each once: many routes may share one, and handshakes wait while this is done.
         let distinct: BTreeSet<&PortTls> = used.iter().map(|(.., files)| *files).collect();
         known.retain(|held, _| distinct.contains(held));
-        let mut wrong: BTreeMap<&PortTls, Option<String>> = BTreeMap::new();
+        let mut wrong: BTreeMap<&PortTls, Option<Message>> = BTreeMap::new();
         for files in distinct {
             let loaded = known.entry(files.clone()).or_default();
             loaded.refresh(files, authority);
@@ -119,7 +119,7 @@ impl Certificates {
 
 impl Loaded {
     /// What is to be said of a certificate that has ended, or will soon: nobody renews it here.
-    fn ending(&self, files: &PortTls, now: SystemTime) -> Option<String> {
+    fn ending(&self, files: &PortTls, now: SystemTime) -> Option<Message> {
         if files.secret().is_some_and(acme::is_own) {
             // The managers renew it, and say so themselves when they cannot.
             return None;
@@ -127,22 +127,21 @@ impl Loaded {
         let ends = pki::validity(self.certified.as_ref()?.end_entity_cert().ok()?).ok()?.not_after;
         let ends = UNIX_EPOCH + Duration::from_micros(ends.0);
         let (which, date) = (files.secret().unwrap_or(&files.certificate), OffsetDateTime::from(ends).date());
-        let what = match ends.duration_since(now) {
-            Err(_) => format!("ended on {date}; {}", Waiting::IS_REFUSED),
-            Ok(left) if left < SOON => format!("ends on {date}"),
-            Ok(_) => return None,
-        };
-        Some(format!("the certificate {which} {what}: bring another one"))
+        match ends.duration_since(now) {
+            Err(_) => Some(message!(CertificateExpired { certificate: which, date })),
+            Ok(left) if left < SOON => Some(message!(CertificateExpiring { certificate: which, date })),
+            Ok(_) => None,
+        }
     }
 
     /// What is to be said of a certificate that is not for one of the hosts of its route.
-    fn misnamed(&self, files: &PortTls, hosts: &[String]) -> Option<String> {
+    fn misnamed(&self, files: &PortTls, hosts: &[String]) -> Option<Message> {
         // The managers order a new one when a host is added.
         let certified = self.certified.as_ref().filter(|_| !files.secret().is_some_and(acme::is_own))?;
         // Which of the names below `*.example` are asked for, nobody knows here.
         let host = hosts.iter().find(|host| is_for(certified, host) == Some(false))?;
         let which = files.secret().unwrap_or(&files.certificate);
-        Some(format!("the certificate {which} is not for {host}; {}: bring another one", Waiting::IS_REFUSED))
+        Some(message!(CertificateWrongHost { certificate: which, host }))
     }
 
     fn refresh(&mut self, files: &PortTls, authority: &str) {
@@ -154,8 +153,10 @@ impl Loaded {
         match load(files, authority) {
             Ok(certified) => *self = Self { written, certified: Some(Arc::new(certified)), problem: None },
             Err(error) => {
-                let which = files.secret().map_or_else(String::new, |secret| format!(" {secret}"));
-                let problem = format!("the certificate{which} cannot be used: {error:#}");
+                let problem = message!(CertificateUnusable {
+                    certificate: files.secret().unwrap_or_default(),
+                    detail: format!("{error:#}")
+                });
                 // One that the managers have ordered is not there yet.
                 let is_ordered = written.is_none() && files.secret().is_some_and(acme::is_own);
                 (self.written, self.problem) = (None, (!is_ordered).then_some(problem));
@@ -274,6 +275,6 @@ mod tests {
         let before = bytes_read();
         let problems = Certificates::default().reconcile(&table, "");
         assert_eq!((bytes_read() - before) / 7_000, 1);
-        assert!(problems[0].contains("has no certificate"), "{}", problems[0]);
+        assert!(problems[0].as_str().contains("has no certificate"), "{}", problems[0]);
     }
 }

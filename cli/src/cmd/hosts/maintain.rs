@@ -13,8 +13,9 @@ use model::{
     cluster::ObjectKind,
     id::NodeId,
     node::{Availability, Node, NodeClass, NodeState},
-    request::{ClusterStatus, MemberStatus, NodeChange, NodeView, Request, ServiceRow, Waiting},
+    request::{ClusterStatus, MemberStatus, NodeChange, NodeView, Request, ServiceRow},
     service::FailoverTo,
+    status::{Message, ReasonCode, SubjectKind},
     volume::Volume,
 };
 
@@ -344,7 +345,7 @@ impl Maintenance<'_> {
                 } else if !node.facts.engine_ok {
                     return Err(Failure::error("its engine does not answer"));
                 } else if !node.facts.own_problems().is_empty() {
-                    return Err(Failure::error(node.facts.own_problems().join("; ")));
+                    return Err(Failure::error(Message::join(node.facts.own_problems()).to_string()));
                 }
             }
             let Some(manager) = &machine.manager else { return Ok(Some(())) };
@@ -491,7 +492,10 @@ async fn is_still_drained(client: &Client, node: NodeId) -> Result<(), Failure> 
 /// A machine with a copy of a node's identity would take its place while it reboots.
 async fn has_no_copy(client: &Client, node: &str) -> Result<(), Failure> {
     let status: ClusterStatus = client.ask(Request::GetStatus).await?;
-    let what = format!("node {node}");
-    let copy = status.waiting.into_iter().find(|it| it.what == what && it.why.contains(Waiting::HAS_COPY));
+    let object = SubjectKind::Node.named(node);
+    let copy = status
+        .waiting
+        .into_iter()
+        .find(|waiting| waiting.object == object && waiting.why.is(ReasonCode::IdentityCopied));
     copy.map_or(Ok(()), |copy| Err(Failure::error(format!("nothing was done: {}", copy.why))))
 }

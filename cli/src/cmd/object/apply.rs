@@ -6,10 +6,10 @@ use http::{Method, StatusCode};
 use model::{
     hidden::HIDDEN,
     item::ItemKind,
-    obstacle::{Obstacle, port_kept_by},
     placement::Constraint,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
     service::{RolloutState, Service, ServiceSpec, Slot, TemplateVersion},
+    status::{Reason, ReasonCode},
     validate::{Problem, lint_service},
 };
 use serde_json::{Value, json};
@@ -234,13 +234,15 @@ async fn release_since(client: &Client, before: Option<&Service>) -> Option<Temp
 /// Takes the service out whose unfinished release keeps a port, if that is why a declaration was
 /// refused.
 fn take_giver<'a>(services: &mut Vec<&'a Document>, failure: &Failure) -> Option<&'a str> {
-    let keeps_it = |it: &&Document| failure.message.contains(&port_kept_by(&it.name));
+    let keeps_it = |document: &&Document| {
+        failure.reason.reasons().iter().any(|reason| matches!(reason, Reason::PortKeptForRollback { service, .. } if *service == document.name))
+    };
     Some(&services.swap_remove(services.iter().position(keeps_it)?).name)
 }
 
 /// Whether a removal is refused only for a release of before, which goes by itself in time.
 fn is_kept_for_rollback(failure: &Failure) -> bool {
-    failure.api == Some(ErrorCode::Conflict) && Obstacle::WayBack.is_in(&failure.message)
+    failure.api == Some(ErrorCode::Conflict) && failure.reason.is_kept_for_rollback()
 }
 
 /// Waits for services, each with what is expected of it.
@@ -403,7 +405,8 @@ async fn plan<'a>(
         let awaited = new().find(|(_, step)| lacks_owner && is_owner(&step.document, document));
         // A config that names another secret waits for the crons that mount that from now on.
         let is_cron = |step: &Step<'_>| {
-            step.kind.kind == "cron" && failure.message.starts_with(&format!("cron {} ", step.document.name))
+            step.kind.kind == "cron"
+                && matches!(failure.reason.reason(), Some(Reason::ItemNeedsSecret { what, user, .. }) if what == "cron" && *user == step.document.name)
         };
         let awaited = awaited.or_else(|| new().find(|(_, step)| document.kind == "config" && is_cron(step)));
         // Such as a service in a network that is declared beside it.
@@ -562,14 +565,15 @@ fn is_owner(owner: &Document, of: &Document) -> bool {
 /// Whether a declaration may end a refusal. A team's name is often that of its objects too, and is
 /// in every refusal of its people.
 fn may_end(failure: &Failure, declared: &Document) -> bool {
-    let (kind, name, text) = (declared.kind.as_str(), &declared.name, failure.to_string());
+    let (kind, name) = (declared.kind.as_str(), &declared.name);
     match (failure.api, kind) {
         (Some(ErrorCode::Denied), "policy") => {
-            failure.names(name) || (Obstacle::Grant.is_in(&text) && declared.tree()["grants"].is_object())
+            failure.names(name)
+                || (failure.has(ReasonCode::GrantRequired) && declared.tree()["grants"].is_object())
         }
-        (Some(ErrorCode::Denied), _) if kind != "share" => text.contains(&format!("{kind} \"{name}\"")),
+        (Some(ErrorCode::Denied), _) if kind != "share" => failure.names(name) && failure.names(kind),
         // A secret and a config often have one name.
-        (_, "secret" | "config") => failure.names(name) && text.contains(kind),
+        (_, "secret" | "config") => failure.names(name) && failure.names(kind),
         _ => failure.names(name),
     }
 }
@@ -688,6 +692,7 @@ mod tests {
         command::Rejection,
         id::Generation,
         identity::{Identity, Role},
+        message,
         policy::{Policy, PolicySpec, Verb, admit},
         request::ApiError,
         time::ClusterTime,
@@ -711,16 +716,29 @@ mod tests {
 
     #[test]
     fn refusal_waits_only_for_the_object_that_it_is_about() {
-        let refused = |api, text| Failure { api: Some(api), ..Failure::error(text) };
+        use model::request::ApiError;
+
+        let refused = |code, reason| Failure::from(ApiError::new(code, reason));
         let may_end = |failure, kind: &str, name: &str| {
             may_end(failure, &Document::new(json!({ "kind": kind, "name": name })).expect("a declaration"))
         };
-        let denied = refused(ErrorCode::Denied, "the role team:app=mx may not update service \"portal\"");
+        let denied = refused(
+            ErrorCode::Denied,
+            message!(RoleRequired {
+                identity: "ann",
+                roles: "team:app=mx",
+                doing: "update service \"portal\"",
+                role: "operator",
+                whom: ""
+            }),
+        );
         assert!(!may_end(&denied, "config", "mx") && !may_end(&denied, "network", "portal"));
-        let missing = refused(ErrorCode::NotFound, "network \"mx-front\" does not exist");
+        let missing = refused(ErrorCode::NotFound, message!(NotFound { kind: "network", name: "mx-front" }));
         assert!(may_end(&missing, "network", "mx-front") && !may_end(&missing, "network", "mx"));
-        let missing =
-            refused(ErrorCode::Invalid, "template.container.secrets.db: there is no secret of this name");
+        let missing = refused(
+            ErrorCode::Invalid,
+            message!(ReferenceMissing { what: "", advice: "", kind: "secret", name: "db" }),
+        );
         assert!(may_end(&missing, "secret", "db") && !may_end(&missing, "config", "db"));
     }
 

@@ -10,10 +10,10 @@ use model::{
     cron::CronSpec,
     item::ItemKind,
     job::JobStatus,
-    obstacle::Obstacle,
     policy::{Breach, Policy, Quota, quota},
     request::{ApiError, ErrorCode, NodeView, Preview, Request},
     service::{Mode, Service, ServiceSpec},
+    status::{Message, ReasonCode},
 };
 
 use super::{
@@ -85,8 +85,8 @@ impl Quotas {
 }
 
 impl Excess {
-    fn why(&self) -> String {
-        self.breaches.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    fn why(&self) -> Message {
+        Message::join(self.breaches.iter().map(|breach| breach.problem().with_path()))
     }
 }
 
@@ -205,7 +205,7 @@ pub(super) async fn effects(
         let unless =
             if quotas.excess(plan, present, &surplus).is_none() { ", unless with --prune" } else { "" };
         if effects.get(&excess.name).is_none_or(Result::is_ok) {
-            effects.insert(excess.name.clone(), Err(excess.why() + unless));
+            effects.insert(excess.name.clone(), Err(format!("{}{unless}", excess.why())));
         }
     }
     Ok(effects)
@@ -248,7 +248,7 @@ fn names_what_is_new(refusal: &Failure, plan: &Plan) -> bool {
     let files = plan.files.iter().filter(|(_, is_new)| *is_new).map(|(file, _)| &file.name);
     let mut new = files.chain(plan.networks.iter().map(|network| &network.name));
     let is_missing = refusal.api == Some(ErrorCode::NotFound)
-        || refusal.problems.iter().any(|problem| Obstacle::Missing.is_in(&problem.message));
+        || refusal.problems.iter().any(|problem| problem.message.is(ReasonCode::ReferenceMissing));
     is_missing
         && new.any(|name| {
             refusal.names(name) || refusal.problems.iter().any(|it| it.path.ends_with(&format!(".{name}")))
@@ -288,7 +288,7 @@ fn is_left_to_excess(refusal: &Failure, plan: &Plan) -> bool {
 /// Whether nothing but quotas stands against a change.
 pub(super) fn is_of_quotas(refusal: &Failure) -> bool {
     match &refusal.problems[..] {
-        [] => Obstacle::Quota.is_in(&refusal.message),
-        problems => problems.iter().all(|problem| Obstacle::Quota.is_in(&problem.message)),
+        [] => refusal.has(ReasonCode::QuotaExceeded),
+        problems => problems.iter().all(|problem| problem.message.is(ReasonCode::QuotaExceeded)),
     }
 }

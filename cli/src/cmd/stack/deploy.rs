@@ -13,11 +13,13 @@ use model::{
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
+    message,
     request::{ApiError, ErrorCode, Preview, Request},
     sealed::Clear,
     service::{
         Mode, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion,
     },
+    status::ReasonCode,
     task::{DesiredState, Task, TaskState},
     validate::lint_service,
 };
@@ -52,8 +54,6 @@ use crate::{
 /// The cluster may touch a service between our reading and our writing; so often we look again.
 const ATTEMPTS: usize = 5;
 
-/// Part of the reason of a release that is paused for that of another service.
-const FOR_NEEDED: &str = ", which it needs, ";
 /// Of a job that has failed, so many lines are shown.
 const LAST_LINES: u32 = 20;
 
@@ -131,7 +131,9 @@ pub(super) async fn run(
     }
     let digests = digests_before_jobs(&client, &plan, &present).await;
     let is_paused = |rollout: &Rollout, for_needed: bool| {
-        rollout.state == RolloutState::Paused && rollout.message.contains(FOR_NEEDED) == for_needed
+        let is_for_needed = rollout.message.has(ReasonCode::DependencyRolledBack)
+            || rollout.message.has(ReasonCode::DependencyNotReleased);
+        rollout.state == RolloutState::Paused && is_for_needed == for_needed
     };
     // Then the deployment fails, and would take back only what it had resumed.
     let stays_paused = plan.services.iter().any(|service| {
@@ -383,11 +385,7 @@ async fn is_not_overtaken(
     let rows = services(client, &stack.name).await?;
     let now: Vec<Service> = rows.into_iter().map(|row| row.service).collect();
     let Some(name) = plan.overtaken(before, &now, prune) else { return Ok(()) };
-    let message = format!(
-        "another deployment of stack {} has changed service {name} meanwhile, and this one ends here; `orchctl stack \
-         diff` says what differs from the files that you want",
-        stack.name
-    );
+    let message = message!(DeploymentSuperseded { stack: stack.name, service: name });
     Err(ApiError::new(ErrorCode::Conflict, message).into())
 }
 
@@ -593,10 +591,7 @@ async fn prepare(
 fn are_newest(stack: &Stack, stored: &[u64], present: &Present) -> Result<(), Failure> {
     for (StackFile { kind, name, .. }, stored) in stack.files.iter().zip(stored) {
         if present.newest(*kind, name) > Some(*stored) {
-            let message = format!(
-                "somebody else gives {kind} {name} another value at this moment; no service of the stack \
-                 was changed"
-            );
+            let message = message!(ItemChangedByOther { kind, name });
             return Err(ApiError::new(ErrorCode::Conflict, message).into());
         }
     }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     id::ServiceId,
+    message,
     node::NodeState,
     request::{ApiError, ErrorCode, Preview, Request, ServiceView},
     service::{Service, ServiceSpec},
@@ -54,11 +55,7 @@ pub(super) async fn no_job_runs_ahead(
         let (view, _) = wait::view(client, known.id.to_string()).await?;
         let has_replica = |id| view.tasks.iter().any(|task| task.is_active() && task.node == Some(id));
         if view.nodes.iter().any(|node| node.frozen && has_replica(node.id)) {
-            let message = format!(
-                "job {} would run now, and service {}, which needs it, has a replica on a frozen node and would follow \
-                 only when the freeze ends (orchctl freeze ls). {state}",
-                job.name, service.name
-            );
+            let message = message!(JobBeforeFreezeEnds { job: job.name, service: service.name, state });
             return Err(ApiError::new(ErrorCode::Frozen, message).into());
         }
     }
@@ -122,7 +119,7 @@ pub(super) async fn await_replaced_jobs(
             && let Some((view, index)) = if_there(wait::view(client, name.clone()).await)?
             && view.tasks.iter().any(|task| task.is_active() && task.observed.state == TaskState::Running)
         {
-            let runs = format!("job {name} still runs; only orchctl job rm {name} stops it midway");
+            let runs = message!(JobStillRuns { name });
             if detach {
                 return Err(unchanged(ApiError::new(ErrorCode::Conflict, runs).into()));
             }

@@ -42,6 +42,7 @@ use crate::{
     exit::{Code, Failure},
     output::{self, redact::Redaction, rows, table::Table},
 };
+use model::message;
 use plan::{Change, Field, Plan, Present, is_of};
 
 /// Runs a command about stacks.
@@ -87,9 +88,10 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             if problems.is_empty() {
                 advise(&stack);
             }
-            let refused = problems
-                .into_iter()
-                .map(|problem| Remark { path: problem.path, verdict: Verdict::Refused(problem.message) });
+            let refused = problems.into_iter().map(|problem| Remark {
+                path: problem.path,
+                verdict: Verdict::Refused(problem.message.to_string()),
+            });
             stack.remarks.extend(refused);
             let shown = |remark: &&Remark| all || remark.verdict != Verdict::Honoured;
             let remarks: Vec<&Remark> = stack.remarks.iter().filter(shown).collect();
@@ -245,7 +247,7 @@ async fn services(client: &Client, stack: &str) -> Result<Vec<ServiceRow>, Failu
     let mut rows = service::rows(client).await?;
     rows.retain(|row| is_of(stack, &row.service.spec.labels));
     if rows.is_empty() && crons(client, stack).await?.is_empty() {
-        let message = format!("there is no stack \"{stack}\"; see orchctl stack ls");
+        let message = message!(StackNotFound { stack });
         return Err(ApiError::new(ErrorCode::NotFound, message).into());
     }
     Ok(rows)

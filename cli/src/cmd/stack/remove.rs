@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use model::{
     id::ServiceId,
     item::ItemKind,
+    message,
     request::{ApiError, ErrorCode, Request},
     service::{Service, ServiceSpec},
 };
@@ -79,10 +80,7 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
     wait::warn_of_needs(client, &Vec::from_iter(all.services.iter().map(String::as_str))).await;
     // A deployment during that wait has found the rest there, and counts on it.
     if super::present(client, stack).await?.services.iter().any(|it| !it.removing) {
-        let message = format!(
-            "stack {stack} was deployed again while its services stopped; its networks, secrets and \
-             configs stay"
-        );
+        let message = message!(StackRedeployed { stack });
         return Err(ApiError::new(ErrorCode::Conflict, message).into());
     }
     // What another stack holds must not keep the rest, whose turn would never come.

@@ -8,6 +8,7 @@ use model::{
     id::ServiceId,
     item::ItemKind,
     job::JobState,
+    message,
     request::{ApiError, ErrorCode, Preview, Request},
     service::{ImagePin, Mode, Release, RolloutState, Service, ServiceSpec, TemplateVersion},
     stack::REMOVED,
@@ -410,8 +411,7 @@ async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), 
 fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> {
     let name = &service.spec.name;
     let conflict = |why: String| {
-        Err(ApiError::new(ErrorCode::Conflict, format!("service {name} {why}. No service was changed"))
-            .into())
+        Err(ApiError::new(ErrorCode::Conflict, message!(StackRollbackRefused { name, detail: why })).into())
     };
     let state = service.rollout.as_ref().map(|rollout| rollout.state);
     // Where a rollback of the stack was cut short, the rest may follow.
@@ -450,7 +450,7 @@ fn volumes_given_up<'s>(before: &'s ServiceSpec, now: &ServiceSpec) -> impl Iter
 
 /// The refusal of a rollback, for what the last deployment did.
 fn cannot(what: String) -> Failure {
-    let message = format!("the last deployment {what}: deploy the files of before. No service was changed");
+    let message = message!(StackRollbackImpossible { detail: what });
     ApiError::new(ErrorCode::Conflict, message).into()
 }
 

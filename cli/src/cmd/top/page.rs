@@ -45,7 +45,7 @@ pub fn lines(seen: &Seen, filter: &str) -> Vec<Line> {
     let reachable = managers.iter().filter(|manager| manager.reachable).count();
     let ready = nodes.iter().filter(|node| node.state == model::node::NodeState::Ready).count();
     let mut lines = vec![
-        plain(on_one_line(summary).to_string(), look(*level)),
+        plain(on_one_line(summary.as_str()).to_string(), look(*level)),
         plain(format!("managers {reachable}/{}, nodes {ready}/{}", managers.len(), nodes.len()), Look::Quiet),
     ];
     if *cut_off {
@@ -118,7 +118,7 @@ fn problem_row(problem: &Problem, now: ClusterTime) -> [String; 4] {
         format!("{} {}", problem.kind, problem.name),
         age::since(problem.since, now),
         restarts,
-        problem.summary.clone(),
+        problem.summary.to_string(),
     ]
 }
 
@@ -136,7 +136,7 @@ fn release_row(release: &Released, now: ClusterTime) -> [String; 6] {
         format!("{} ago", age::since(release.at, now)),
         release.by.clone().unwrap_or_default(),
         state,
-        release.message.clone(),
+        release.message.to_string(),
     ]
 }
 

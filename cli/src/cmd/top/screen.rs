@@ -120,7 +120,9 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
 async fn why(client: &Client, name: &str) -> Vec<String> {
     let asked = client.call(Request::Explain(name.to_owned()));
     match tokio::time::timeout(PATIENCE, asked).await {
-        Ok(Ok(Reply { response: Response::Explanation(sentences), .. })) => sentences,
+        Ok(Ok(Reply { response: Response::Explanation(sentences), .. })) => {
+            sentences.iter().map(ToString::to_string).collect()
+        }
         Ok(Ok(_)) => Vec::new(),
         Ok(Err(failure)) => vec![failure.to_string()],
         Err(_) => vec!["no manager answers".to_owned()],

@@ -163,7 +163,7 @@ pub(super) async fn restore(
     if is_read && asked.as_ref().is_err_and(|failure| failure.api.is_none()) {
         let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await.unwrap_or_default();
         let own = volumes.iter().filter(|volume| volume.spec.name == name);
-        own.filter_map(|volume| volume.spec.why_suspended()).for_each(output::warn);
+        own.filter_map(|volume| volume.spec.why_suspended()).for_each(|why| output::warn(why.as_str()));
     }
     let (restored, place): (Restored, _) = asked?;
     let is_heard = |known: &Facts| !restored.former.iter().chain([&name]).any(|it| known.lacks_volume(it));

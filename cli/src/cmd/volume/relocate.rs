@@ -7,7 +7,8 @@ use std::time::Duration;
 use model::{
     cluster::ObjectKind,
     node::{Facts, NodeState},
-    request::{ClusterStatus, ErrorCode, NodeView, Request, ServiceRow, Waiting},
+    request::{ClusterStatus, ErrorCode, NodeView, Request, ServiceRow},
+    status::ReasonCode,
     volume::{MoveStep, Volume, VolumeMove, copy_of, set_aside_of},
 };
 
@@ -119,7 +120,8 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     starts(client, &name, &moved).await?;
     // Not refused: with two nodes there is no other way for the two to change places.
     let waiting = client.ask::<ClusterStatus>(Request::GetStatus).await.map(|status| status.waiting);
-    for waiting in waiting.unwrap_or_default().iter().filter(|it| it.why.contains(Waiting::SAME_NODE)) {
+    for waiting in waiting.unwrap_or_default().iter().filter(|it| it.why.has(ReasonCode::SecondaryOnSameNode))
+    {
         output::warn(format!("{}: {}", waiting.what, waiting.why));
     }
     // The move is done, whatever becomes of these questions.

@@ -173,7 +173,8 @@ fn gpus_and_counted_resources_are_asked_for_and_the_managers_choose() {
 fn services_that_wait_for_each_other_or_for_nobody_are_refused() {
     let text = "services:\n  front: { image: 'f:1', depends_on: [a] }\n  a: { image: 'a:1', depends_on: [b] }\n  b: { image: 'b:1', depends_on: [a, typo] }\n";
     let failure = stack(&["c.yaml"], &[("c.yaml", text)]).unwrap_err();
-    let told: Vec<&str> = failure.problems.iter().filter_map(|it| it.message.split(" (in ").next()).collect();
+    let told: Vec<&str> =
+        failure.problems.iter().filter_map(|it| it.message.as_str().split(" (in ").next()).collect();
     assert_eq!(told, ["there is no service typo", "none of them can start: a waits for b waits for a"]);
 }
 
@@ -262,9 +263,15 @@ fn a_service_with_a_schedule_is_a_cron_and_nobody_waits_for_it() {
     assert_eq!(cron.job.labels[NAMESPACE], "lab");
     let waits = format!("services:\n  web: {{ image: 'a:1', depends_on: [n] }}\n  {night}\n");
     let refused = stack_of(&waits).unwrap_err();
-    assert!(refused.problems.iter().any(|problem| problem.message.contains("by a schedule")), "{refused:?}");
+    assert!(
+        refused.problems.iter().any(|problem| problem.message.as_str().contains("by a schedule")),
+        "{refused:?}"
+    );
     let refused = stack_of(&format!("services:\n  a_{night}\n  a-{night}\n")).unwrap_err();
-    assert!(refused.problems.iter().any(|problem| problem.message.contains("rename one")), "{refused:?}");
+    assert!(
+        refused.problems.iter().any(|problem| problem.message.as_str().contains("rename one")),
+        "{refused:?}"
+    );
 }
 
 /// All keys of a service in the specification's schema of July 2026.

@@ -13,7 +13,10 @@ fn check_refused(result: Result<Stack, Failure>, path: &str, advice: &str) {
     let problems = result.expect_err(path).problems;
     let [problem] = &problems[..] else { panic!("{path}: {problems:?}") };
     assert_eq!(problem.path, path);
-    assert!(problem.message.contains(advice) && problem.message.ends_with("compose.yaml)"), "{problem:?}");
+    assert!(
+        problem.message.as_str().contains(advice) && problem.message.as_str().ends_with("compose.yaml)"),
+        "{problem:?}"
+    );
 }
 
 #[test]

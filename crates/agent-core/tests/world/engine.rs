@@ -11,6 +11,7 @@ use agent_core::{
 };
 use model::{
     service::ImagePin,
+    status::Message,
     task::{Exit, Health},
     time::Instant,
 };
@@ -173,11 +174,11 @@ fn view(container: &Container, now: Instant) -> ContainerView {
         Phase::Created => ContainerStatus::Created,
         Phase::Running { since } => ContainerStatus::Running {
             health: container.health,
-            check: container.check.clone(),
+            check: agent_core::engine::CheckResult::Output(container.check.clone()),
             running_for: now.since(*since),
         },
         Phase::Ended { code, ran } => ContainerStatus::Ended {
-            exit: Exit { code: *code, oom: false, message: String::new() },
+            exit: Exit { code: *code, oom: false, message: Message::NONE },
             ran: *ran,
         },
     };

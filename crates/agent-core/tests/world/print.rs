@@ -70,7 +70,9 @@ fn message_of(message: &AgentMessage) -> Option<String> {
         AgentMessage::Routed(version) => format!("routed by {}.{}", version.session, version.sequence),
         AgentMessage::Seen(seen) => format!("saw {} replicas that failed", seen.len()),
         AgentMessage::Counted { services, .. } => format!("counted requests of {} services", services.len()),
-        AgentMessage::Fetched { fetch, outcome } => format!("fetched {fetch}: {outcome:?}"),
+        AgentMessage::Fetched { fetch, outcome, why } => {
+            format!("fetched {fetch}: {:?}", outcome.as_ref().map_err(|_| why))
+        }
         AgentMessage::FetchDelayed { fetch, why } => format!("{fetch} is delayed: {why}"),
         AgentMessage::PullWish { pull, image } => format!("may {pull} pull {image}?"),
         AgentMessage::PullEnded { pull, .. } => format!("{pull} pulls no more"),
@@ -91,7 +93,7 @@ pub fn state(observed: &Observed) -> String {
         health => text += &format!(" {health:?}"),
     }
     if !observed.message.is_empty() {
-        text += &format!(" ({})", observed.message);
+        text += &format!(" ({:?})", observed.message);
     }
     text
 }

@@ -1,6 +1,7 @@
 //! What cannot wait in one slot: an empty one is filled, a task on a lost node is replaced, a surplus slot is cleared.
 
 use model::{
+    message,
     node::Node,
     service::{Mode, Service, Slot},
     task::{Task, TaskState},
@@ -66,11 +67,11 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
     let ended = tasks.occupant().filter(|_| has_own_data || has_local_data);
     for task in tasks.active.iter().chain(&tasks.replaced).chain(&tasks.standby).chain(&ended) {
         let reason = match (service.spec.mode, node_of(pass.store, task)) {
-            _ if slot == Slot::HOOK => "its release is not coming any more".to_owned(),
+            _ if slot == Slot::HOOK => message!(ReleaseCancelled),
             (Mode::Global, Some(node)) => enforce::must_leave(pass.store, service, task)
-                .unwrap_or_else(|| format!("node {} takes none", node.facts.hostname)),
-            (Mode::Global, None) => "its node is not wanted any more".to_owned(),
-            (Mode::Replicated(replicas), _) => format!("scaled down to {replicas}"),
+                .unwrap_or_else(|| message!(NodeTakesNoTask { node: node.facts.hostname })),
+            (Mode::Global, None) => message!(NodeNotWanted),
+            (Mode::Replicated(replicas), _) => message!(ScaledDown { replicas }),
         };
         pass.stop(task, reason);
     }
@@ -128,14 +129,14 @@ fn fill_empty(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTa
 pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) {
     let Some(id) = task.node else {
         if slots::is_former_canary(pass, service, task) {
-            pass.stop(task, "another node has the canary");
+            pass.stop(task, message!(CanaryElsewhere));
         } else if !wants_to_move(pass, service, task) {
             pass.assign(service, task);
         }
         return;
     };
     let Some(node) = pass.store.node(id) else {
-        pass.lose(task, "its node is not in the cluster any more");
+        pass.lose(task, message!(NodeLeftCluster));
         return;
     };
     let is_lost = is_on_lost_node(pass.store, task);

@@ -13,8 +13,10 @@ use std::time::Duration;
 use model::{
     command::Decision,
     job::{JobPolicy, JobState, JobStatus, OnLost},
+    message,
     node::{Node, NodeState},
     service::{Mode, Service, Slot},
+    status::Message,
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
@@ -97,7 +99,7 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
         reap::trim(pass, tasks, reap::MAX_ENDED_PER_SLOT);
         if completed(tasks) && !planted::is(Bug::CompletedRunsAgain) {
             for task in &tasks.active {
-                pass.stop(task, "its slot has completed elsewhere");
+                pass.stop(task, message!(CompletedElsewhere));
             }
         } else if !tasks.active.is_empty() {
             for task in &tasks.active {
@@ -149,29 +151,28 @@ fn end(
     slots: &[(Slot, SlotTasks<'_>)],
     policy: &JobPolicy,
     status: &JobStatus,
-) -> Option<(JobState, String)> {
+) -> Option<(JobState, Message)> {
     if !slots.is_empty() && slots.iter().all(|(_, tasks)| completed(tasks)) {
         let is_whole = awaited_until(pass, service, slots, status).is_none();
         return is_whole.then(|| (JobState::Complete, left_out(pass.store, service, slots)));
     }
     for (slot, tasks) in slots {
         if let Some(why) = failed(pass, service, tasks, policy) {
-            return Some((JobState::Failed, format!("slot {} {why}", words::slot_name(pass.store, *slot))));
+            return Some((
+                JobState::Failed,
+                message!(JobSlotFailed { slot: words::slot_name(pass.store, *slot), why }),
+            ));
         }
     }
     if let Some(needed) = order::awaited(pass.store, service).filter(|it| order::has_gone_back(service, it)) {
-        let message = format!(
-            "it has not run, since service {} went back from the release that it came with; what needs it \
-             starts no new release until the stack is deployed again",
-            needed.spec.name
-        );
+        let message = message!(JobDependencyRolledBack { service: needed.spec.name });
         return Some((JobState::Failed, message));
     }
     if pass.now >= overdue_at(pass.store, slots, status) && !planted::is(Bug::JobDeadlineIgnored) {
         let done = slots.iter().filter(|(_, tasks)| completed(tasks)).count();
         let whole = status.deadline.since(status.begun);
         let message =
-            format!("its deadline of {whole:?} passed: {done} of {} slots had completed", slots.len());
+            message!(JobDeadlineExceeded { deadline: format!("{whole:?}"), done, slots: slots.len() });
         return Some((JobState::Failed, message));
     }
     None
@@ -214,27 +215,26 @@ fn awaited_until(
 }
 
 /// Names the nodes on which a global job has not run; empty if there is none.
-fn left_out(store: &Store, service: &Service, slots: &[(Slot, SlotTasks<'_>)]) -> String {
+fn left_out(store: &Store, service: &Service, slots: &[(Slot, SlotTasks<'_>)]) -> Message {
     let nodes = without_slot(store, service, slots);
     let mut names: Vec<&str> = nodes.iter().map(|node| &*node.facts.hostname).collect();
     names.sort_unstable();
     let more = names.split_off(names.len().min(NAMED_NODES));
-    match (names.join(", "), more.len()) {
-        (names, _) if names.is_empty() => names,
-        (names, 0) => format!("left out, as down, paused, drained or outdated: {names}"),
-        (names, more) => format!("left out, as down, paused, drained or outdated: {names} and {more} more"),
+    if names.is_empty() {
+        return Message::NONE;
     }
+    message!(NodesLeftOut { nodes: names.join(", "), more: more.len() })
 }
 
 /// Why a slot will not complete.
-fn failed(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, policy: &JobPolicy) -> Option<String> {
+fn failed(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, policy: &JobPolicy) -> Option<Message> {
     let newest = tasks.newest.filter(|_| !completed(tasks))?;
     if has_failed(newest) {
-        return Some(format!("failed{}", words::with_cause(newest)));
+        return Some(message!(Failed).because(words::cause(newest)));
     }
     if newest.observed.state == TaskState::Rejected && restart::failures(newest) >= MAX_REJECTIONS {
         let times = words::times(restart::failures(newest));
-        return Some(format!("was refused {times} in a row{}", words::with_cause(newest)));
+        return Some(message!(JobTaskRejected { times }).because(words::cause(newest)));
     }
     let is_silent =
         is_on_lost_node(pass.store, newest) && given_up_at(pass.store, newest, pass.now).is_none();
@@ -242,14 +242,14 @@ fn failed(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, policy: &Jo
     let asked = newest.desired == DesiredState::Running || newest.observed.state == TaskState::Lost;
     if lost && asked && policy.on_lost == OnLost::Fail {
         let node = newest.node.map(|node| words::node_name(pass.store, node)).unwrap_or_default();
-        return Some(format!("was on node {node}, which is lost"));
+        return Some(message!(JobNodeLost { node }));
     }
     // Elsewhere it would begin again. Its node may have started it since the last report.
     let may_have_begun = newest.is_active() && newest.node.is_some() && !is_on_lost_node(pass.store, newest);
     let leaves = enforce::must_leave(pass.store, service, newest);
     leaves
         .filter(|_| may_have_begun && policy.on_lost == OnLost::Fail)
-        .map(|why| format!("was stopped: {why}"))
+        .map(|why| message!(JobTaskStopped { why }))
 }
 
 fn is_done(task: &Task) -> bool {
@@ -281,7 +281,7 @@ fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Ta
     {
         let at = node.since + SILENCE;
         if node.state == NodeState::Ready || at <= pass.now {
-            return pass.stop(task, "its node takes no task, and is left out");
+            return pass.stop(task, message!(JobNodeClosed));
         }
         pass.wake(at, Key::Service(service.id));
     }
@@ -290,7 +290,7 @@ fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Ta
         (None, Some(at)) => pass.wake(at, Key::Service(service.id)),
         // No other node can do its work, and the job must not wait for it.
         (None, None) if service.spec.mode == Mode::Global && is_on_lost_node(pass.store, task) => {
-            pass.stop(task, "its node is down, and is left out");
+            pass.stop(task, message!(JobNodeDown));
         }
         (None, None) => fill::keep(pass, service, tasks, task),
     }
@@ -301,7 +301,7 @@ fn clear_unwanted(pass: &mut Pass<'_>, service: &Service) {
     let active = pass.store.tasks_of_service(service.id).filter(|task| task.is_active());
     for task in active.filter(|task| !is_begun_once(service, task)) {
         if !pass.is_full() && !pass.has_acted(service.id, task.slot) && !wants(pass, service, task.slot) {
-            pass.stop(task, "its node takes no task of this job any more");
+            pass.stop(task, message!(JobNodeNotWanted));
         }
     }
 }
@@ -314,8 +314,7 @@ fn clear(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, status: &Jo
         }
         forget_waiting(pass, service, task.slot);
         if task.is_active() && !pass.has_acted(service.id, task.slot) {
-            let why = if status.message.is_empty() { String::new() } else { format!(": {}", status.message) };
-            pass.stop(task, format!("the job is {}{why}", status.state));
+            pass.stop(task, message!(JobOver { state: status.state }).because(&status.message));
         }
     }
     // Those of a cron are kept by number, see there; a cron that is gone keeps none.

@@ -14,8 +14,10 @@
 use std::time::Duration;
 
 use model::{
+    message,
     node::{Node, NodeState},
     service::Service,
+    status::Message,
     task::{DesiredState, Task},
 };
 
@@ -94,10 +96,10 @@ pub(super) fn look(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
 }
 
 /// Why a task is stopped whose node or engine was lost.
-pub(super) fn reason(node: &Node) -> String {
+pub(super) fn reason(node: &Node) -> Message {
     match node.state {
-        NodeState::Down => format!("node {} is down: {}", node.facts.hostname, node.message),
-        _ if !node.facts.engine_ok => format!("the engine of node {} does not answer", node.facts.hostname),
-        _ => format!("replaced while node {} was down", node.facts.hostname),
+        NodeState::Down => message!(TaskNodeDown { node: node.facts.hostname }).because(&node.message),
+        _ if !node.facts.engine_ok => message!(TaskEngineDown { node: node.facts.hostname }),
+        _ => message!(ReplacedWhileDown { node: node.facts.hostname }),
     }
 }

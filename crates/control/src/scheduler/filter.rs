@@ -6,8 +6,10 @@ use model::{
     container::Protocol,
     counted::Counts,
     id::ServiceId,
+    message,
     placement::{Attribute, Constraint},
     service::TaskTemplate,
+    status::{Message, ReasonCode},
     task::{FilterCount, PendingReason},
 };
 
@@ -16,9 +18,6 @@ use super::{
     load::{HostPort, host_ports},
     nodes::Nodes,
 };
-
-/// Begins what says that a node has too little left to reserve.
-pub(crate) const SHORT: &str = "short of";
 
 /// Nodes that are candidates for a template, and how the others fell away.
 pub(crate) struct Filtered {
@@ -42,7 +41,7 @@ impl Filtered {
         Self { nodes, only, looked_at, counts: Vec::new() }
     }
 
-    fn keep(&mut self, name: impl FnOnce() -> String, passing: &Bits) {
+    fn keep(&mut self, name: impl FnOnce() -> Message, passing: &Bits) {
         if self.only.is_some_and(|number| passing.contains(number)) {
             return;
         }
@@ -54,7 +53,7 @@ impl Filtered {
         }
     }
 
-    pub(super) fn reject(&mut self, name: impl FnOnce() -> String, failing: impl Fn(u32) -> bool) {
+    pub(super) fn reject(&mut self, name: impl FnOnce() -> Message, failing: impl Fn(u32) -> bool) {
         if self.only.is_some_and(|number| !failing(number)) {
             return;
         }
@@ -67,12 +66,18 @@ impl Filtered {
 
     /// The refusal in words and counts.
     pub(crate) fn into_reason(self) -> PendingReason {
-        let list: Vec<String> = self.counts.iter().map(|c| format!("{} {}", c.nodes, c.filter)).collect();
-        let message = match (self.looked_at, list.is_empty()) {
-            (0, _) => "the cluster has no node yet".to_owned(),
-            (nodes, true) => format!("no room on any of {nodes} nodes"),
-            (1, _) => format!("the only node does not fit: {}", self.counts[0].filter),
-            (nodes, _) => format!("none of {nodes} nodes fits: {}", list.join(", ")),
+        let filters = || {
+            Vec::from_iter(
+                self.counts
+                    .iter()
+                    .map(|count| message!(NodesFiltered { nodes: count.nodes, filter: count.filter })),
+            )
+        };
+        let message = match (self.looked_at, self.counts.is_empty()) {
+            (0, _) => message!(NoNodes),
+            (nodes, true) => message!(NoRoom { nodes }),
+            (1, _) => message!(OnlyNodeDoesNotFit { filter: self.counts[0].filter }),
+            (nodes, _) => message!(NoNodeFits { nodes, filters: filters() }),
         };
         PendingReason { message, nodes: self.looked_at, filters: self.counts }
     }
@@ -82,17 +87,17 @@ impl Filtered {
 /// With `only`, that node alone is looked at.
 pub(crate) fn lasting(nodes: &mut Nodes, template: &TaskTemplate, only: Option<u32>) -> Filtered {
     let mut filtered = Filtered::new(&nodes.present, only);
-    filtered.keep(|| "not ready".into(), &nodes.ready);
-    filtered.keep(|| "paused or drained".into(), &nodes.active);
+    filtered.keep(|| message!(NodeNotReady), &nodes.ready);
+    filtered.keep(|| message!(NodeNotActive), &nodes.active);
     let (platform, others): (Vec<&Constraint>, Vec<_>) =
         template.placement.constraints.iter().partition(|constraint| is_platform(constraint));
     for constraint in platform {
-        filtered.keep(|| format!("fail platform {constraint}"), nodes.admitted(constraint));
+        filtered.keep(|| message!(PlatformNotMet { constraint }), nodes.admitted(constraint));
     }
     for constraint in others {
-        filtered.keep(|| format!("fail constraint {constraint}"), nodes.admitted(constraint));
+        filtered.keep(|| message!(ConstraintNotMet { constraint }), nodes.admitted(constraint));
     }
-    filtered.keep(|| "with no reachable engine".into(), &nodes.engine);
+    filtered.keep(|| message!(NodeWithoutEngine), &nodes.engine);
     filtered
 }
 
@@ -120,7 +125,7 @@ pub(crate) fn narrow(nodes: &Nodes, candidates: &mut Bits, service: ServiceId, t
 
 /// The filter of outdated agents, which a [restart](crate::upgrade) skips.
 pub(crate) fn up_to_date(nodes: &Nodes, filtered: &mut Filtered) {
-    filtered.keep(|| "with an outdated agent (orchctl upgrade)".into(), &nodes.up_to_date);
+    filtered.keep(|| message!(NodeAgentOutdated), &nodes.up_to_date);
 }
 
 /// The filters that depend on what runs, and on what few templates need: memory for secrets and
@@ -128,29 +133,31 @@ pub(crate) fn up_to_date(nodes: &Nodes, filtered: &mut Filtered) {
 /// reservations, devices and counted resources.
 pub(crate) fn passing(nodes: &Nodes, filtered: &mut Filtered, service: ServiceId, template: &TaskTemplate) {
     if template.container.has_files() {
-        filtered.keep(|| "without memory for secrets".into(), &nodes.files);
+        filtered.keep(|| message!(NoMemoryForSecrets), &nodes.files);
     }
     if template.container.lease.is_some() {
-        filtered.keep(|| "without memory for leases".into(), &nodes.files);
+        filtered.keep(|| message!(NoMemoryForLeases), &nodes.files);
     }
     for port in host_ports(template) {
         let is_taken = |number| nodes.port_taken(number, &[port]);
-        filtered.reject(|| format!("with port {} taken", port_text(port)), is_taken);
+        filtered.reject(|| message!(HostPortTaken { port: port_text(port) }), is_taken);
     }
     let most = template.placement.max_per_node;
     if let (1.., Some(load)) = (most, nodes.service(service)) {
         let full = |number| load.on(number) >= most;
-        filtered.reject(|| format!("with {most} replicas already (max per node)"), full);
+        filtered.reject(|| message!(MaxReplicasPerNode { max: most }), full);
     }
     let needs = &template.container.resources;
-    filtered.reject(|| format!("{SHORT} CPU to reserve"), |number| !nodes.usage(number).fits_cpu(needs));
-    filtered
-        .reject(|| format!("{SHORT} memory to reserve"), |number| !nodes.usage(number).fits_memory(needs));
+    filtered.reject(|| message!(InsufficientCpu), |number| !nodes.usage(number).fits_cpu(needs));
+    filtered.reject(|| message!(InsufficientMemory), |number| !nodes.usage(number).fits_memory(needs));
     // One name after the other: two of them may ask for the same devices.
     let mut asked = Counts::new();
     for (name, count) in &template.container.counted {
         asked.insert(name.clone(), *count);
-        filtered.reject(|| format!("{SHORT} {name}"), |number| nodes.choose(number, &asked).is_none());
+        filtered.reject(
+            || message!(InsufficientResource { resource: name }),
+            |number| nodes.choose(number, &asked).is_none(),
+        );
     }
 }
 
@@ -163,4 +170,11 @@ fn port_text((port, protocol): HostPort) -> String {
         Protocol::Tcp => format!("{port}/tcp"),
         Protocol::Udp => format!("{port}/udp"),
     }
+}
+
+/// Whether a filter says that a node has too little left to reserve.
+pub(crate) fn is_short(filter: &Message) -> bool {
+    [ReasonCode::InsufficientCpu, ReasonCode::InsufficientMemory, ReasonCode::InsufficientResource]
+        .into_iter()
+        .any(|code| filter.is(code))
 }

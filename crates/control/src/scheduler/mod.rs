@@ -27,6 +27,10 @@ use model::{
 
 use class::Class;
 use filter::Filtered;
+use model::{
+    message,
+    status::{Message, Reason},
+};
 use nodes::Nodes;
 
 /// Who asks for a place.
@@ -119,7 +123,7 @@ impl Batch {
             None if barred.is_empty() => Err(class.refuse(filtered(nodes, want, None).into_reason())),
             None => {
                 let mut left = filtered(nodes, want, None);
-                left.reject(|| "with another replica's data".to_owned(), |number| barred.contains(&number));
+                left.reject(|| message!(NodeHasOtherReplicaData), |number| barred.contains(&number));
                 Err(left.into_reason())
             }
         }
@@ -161,7 +165,7 @@ fn place_on(
     task: impl FnOnce() -> TaskId,
 ) -> Result<(TaskId, NodeId), PendingReason> {
     let Some(number) = nodes.number(only) else {
-        let message = format!("node {only} is not in the cluster");
+        let message = message!(NodeNotInCluster { node: only });
         return Err(PendingReason { message, ..PendingReason::default() });
     };
     let filtered = filtered(nodes, want, Some(number));
@@ -205,11 +209,15 @@ pub(crate) fn refusal(nodes: &mut Nodes, want: Want<'_>) -> PendingReason {
 }
 
 /// The first thing that a node lacks for a task; `None`: it would take it.
-pub(crate) fn lack(nodes: &mut Nodes, want: Want<'_>, node: NodeId) -> Option<String> {
+pub(crate) fn lack(nodes: &mut Nodes, want: Want<'_>, node: NodeId) -> Option<Message> {
     let number = nodes.number(node)?;
     let mut counts = filtered(nodes, want, Some(number)).into_reason().filters;
     let filter = (!counts.is_empty()).then(|| counts.swap_remove(0).filter)?;
-    Some(filter.strip_prefix("fail ").map_or_else(|| filter.clone(), |what| format!("fails {what}")))
+    Some(match filter.reason() {
+        Some(Reason::ConstraintNotMet { constraint }) => message!(NodeFailsConstraint { constraint }),
+        Some(Reason::PlatformNotMet { constraint }) => message!(NodeFailsPlatform { constraint }),
+        _ => filter,
+    })
 }
 
 fn filtered(nodes: &mut Nodes, want: Want<'_>, only: Option<u32>) -> Filtered {

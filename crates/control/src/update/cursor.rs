@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use model::{
+    message,
     node::{Availability, Node},
-    rollout::{FAILED, SKIPPED},
     service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot},
+    status::{Message, Reason},
     task::{Task, TaskState},
     time::ClusterTime,
     volume::VolumeMove,
@@ -25,11 +26,6 @@ use crate::{
     slots::{self, SLACK, waits_for_a_person},
 };
 
-/// Why a release is paused at its deadline, whatever its policy: it has not failed, and may have
-/// changed its data.
-const INTERRUPTED: &str =
-    "its replicas were healthy, and their node or engine went down while they were watched";
-
 /// By this much a rollout's wait for an upgrade is extended at a time, each time with a log entry.
 const UPGRADE_WAIT: Duration = Duration::from_secs(3_600);
 
@@ -42,7 +38,7 @@ pub(super) enum Next {
     /// The cursor moves; nothing else in this plan.
     Change(Rollout),
     /// The previous declaration comes back, for this reason; nothing else in this plan.
-    Return(String),
+    Return(Message),
     /// No new replacement before the batch is good (a change says so), or before this time.
     Wait(Option<ClusterTime>),
     /// Replacements may begin.
@@ -54,7 +50,7 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
         return Next::Go;
     };
     if let Some(failure) = standings.iter().find(|standing| standing.fails_rollout()) {
-        let failure = failure.failure.as_deref().unwrap_or_default();
+        let failure = failure.failure.clone().unwrap_or_default();
         return fail(service, rollout, standings, failure, now);
     }
     let counted = || standings.iter().filter(|it| !it.excluded && !it.held && !it.awaits_upgrade);
@@ -70,14 +66,8 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
             (None, Some(_)) => hold(store, service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
             (None, None) if is_untried(service, rollout, standings) => match is_late(rollout, now) {
-                true if standings.iter().any(|it| it.was_interrupted) => stop(rollout, INTERRUPTED, now),
-                true => give_up(
-                    service,
-                    rollout,
-                    standings,
-                    "no replica has run it: their node is down or paused",
-                    now,
-                ),
+                true if standings.iter().any(|it| it.was_interrupted) => interrupted(rollout, now),
+                true => give_up(service, rollout, standings, message!(ReleaseUntried), now),
                 false => Next::Wait(None),
             },
             (None, None) => Next::Change(end(rollout, standings, now)),
@@ -86,7 +76,10 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
     if rollout.state == RolloutState::AwaitingPromotion {
         // A canary is not what it was: it must become good again, and its time begins anew.
         let deadline = rollout.deadline.filter(|_| !waits_for_a_person(rollout));
-        return Next::Change(Rollout { deadline, ..moved(rollout, RolloutState::Updating, "", now) });
+        return Next::Change(Rollout {
+            deadline,
+            ..moved(rollout, RolloutState::Updating, Message::NONE, now)
+        });
     }
     if is_late(rollout, now) {
         return late(service, rollout, standings, now);
@@ -210,10 +203,12 @@ pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
         && store.replicas_of_service(service.id).any(would_stop);
     is_lost.then(|| {
         let why = match store.nodes().find(admits) {
-            Some(_) => "it reserves more memory or CPU than any node has that meets its constraints",
-            None if is_global && rollout.state == RolloutState::RollingBack => "no active node meets its constraints",
-            None if is_global => "no active node meets its constraints; to stop it everywhere add --update-failure-action continue",
-            None => "no node meets its constraints",
+            Some(_) => message!(ReservationTooLarge),
+            None if is_global && rollout.state == RolloutState::RollingBack => {
+                message!(NoActiveNodeMeetsConstraints)
+            }
+            None if is_global => message!(GlobalServiceWouldStop),
+            None => message!(NoNodeMeetsConstraints),
         };
         give_up(service, rollout, &[], why, pass.now)
     })
@@ -223,7 +218,7 @@ fn fail(
     service: &Service,
     rollout: &Rollout,
     standings: &[Standing<'_>],
-    failure: &str,
+    failure: Message,
     now: ClusterTime,
 ) -> Next {
     match service.spec.update.failure_action {
@@ -237,18 +232,15 @@ fn give_back(
     service: &Service,
     rollout: &Rollout,
     standings: &[Standing<'_>],
-    why: &str,
+    why: Message,
     now: ClusterTime,
 ) -> Next {
     if rollout.state == RolloutState::RollingBack || service.previous.is_none() {
         return stop(rollout, why, now);
     }
     if changes_only_secret_values(service) {
-        let why = format!(
-            "{why}; the release changes only the value of a secret, which no rollback undoes: set a working \
-             value with orchctl secret update"
-        );
-        return stop(rollout, &why, now);
+        let why = why.and(message!(OnlySecretChanged));
+        return stop(rollout, why, now);
     }
     let mut left = standings.iter().filter_map(|standing| standing.goes).peekable();
     let has_reserve = standings.iter().any(|standing| standing.held && standing.healthy);
@@ -256,10 +248,10 @@ fn give_back(
         && left.peek().is_some()
         && !left.any(|task| task.observed.is_healthy() || is_coming_back(task))
     {
-        let why = format!("{why}; it does not return to the release before, of which no replica is healthy");
-        return stop(rollout, &why, now);
+        let why = why.and(message!(PreviousReleaseUnhealthy));
+        return stop(rollout, why, now);
     }
-    Next::Return(why.to_owned())
+    Next::Return(why)
 }
 
 /// Whether a rollback, which keeps the newest secrets, would start the failing template again.
@@ -280,11 +272,11 @@ fn late(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
     let left: Vec<_> = counted.filter(|standing| standing.in_flight || standing.goes.is_some()).collect();
     if rollout.state == RolloutState::Updating && !left.is_empty() && left.iter().all(|it| it.was_interrupted)
     {
-        return stop(rollout, INTERRUPTED, now);
+        return interrupted(rollout, now);
     }
     let left = left.len();
-    let message = format!("it has not ended in time: {left} of {} slots are left", standings.len());
-    give_up(service, rollout, standings, &message, now)
+    let message = message!(RolloutDeadlineExceeded { left, slots: standings.len() });
+    give_up(service, rollout, standings, message, now)
 }
 
 /// It ends here, whatever the policy says of single failures.
@@ -292,7 +284,7 @@ pub(super) fn give_up(
     service: &Service,
     rollout: &Rollout,
     standings: &[Standing<'_>],
-    why: &str,
+    why: Message,
     now: ClusterTime,
 ) -> Next {
     match service.spec.update.failure_action {
@@ -301,14 +293,20 @@ pub(super) fn give_up(
     }
 }
 
+/// Pauses a release at its deadline, whatever its policy: the release has not failed, and may have
+/// changed its data.
+fn interrupted(rollout: &Rollout, now: ClusterTime) -> Next {
+    stop(rollout, message!(WatchInterrupted), now)
+}
+
 /// A rollback that fails has nowhere to go: it says so.
-pub(super) fn stop(rollout: &Rollout, why: &str, now: ClusterTime) -> Next {
+pub(super) fn stop(rollout: &Rollout, why: Message, now: ClusterTime) -> Next {
     let message = match rollout.state {
-        RolloutState::RollingBack => format!("the rollback failed: {why}"),
-        _ => why.to_owned(),
+        RolloutState::RollingBack => message!(RollbackFailed).because(why),
+        _ => why,
     };
     let paused_from = Some(rollout.state);
-    Next::Change(Rollout { paused_from, ..moved(rollout, RolloutState::Paused, &message, now) })
+    Next::Change(Rollout { paused_from, ..moved(rollout, RolloutState::Paused, message, now) })
 }
 
 /// While a replica of the service, or of one that it needs, reads a dump, none is judged or
@@ -356,23 +354,17 @@ fn hold(
         let is_decided_later = slots::awaits_decision(rollout);
         // As many as fail may fail, but with no good canary nothing tells the others to follow.
         let failed = standings.iter().filter(|it| !(it.held || (it.is_lost && is_decided_later)));
-        if let Some(failure) = failed.filter_map(|standing| standing.failure.as_deref()).next() {
+        if let Some(failure) = failed.filter_map(|standing| standing.failure.clone()).next() {
             return give_up(service, rollout, standings, failure, now);
         }
         if is_decided_later && rollout.state == RolloutState::Updating {
-            return Next::Change(moved(rollout, RolloutState::AwaitingPromotion, "", now));
+            return Next::Change(moved(rollout, RolloutState::AwaitingPromotion, Message::NONE, now));
         }
         return match is_late(rollout, now) && !is_decided_later {
-            true if standings.iter().any(|it| !it.held && it.was_interrupted) => {
-                stop(rollout, INTERRUPTED, now)
+            true if standings.iter().any(|it| !it.held && it.was_interrupted) => interrupted(rollout, now),
+            true if standings.iter().all(|standing| standing.held || standing.excluded) => {
+                give_up(service, rollout, standings, message!(CanariesUntried), now)
             }
-            true if standings.iter().all(|standing| standing.held || standing.excluded) => give_up(
-                service,
-                rollout,
-                standings,
-                "no canary has run it: their node is down or paused",
-                now,
-            ),
             true => late(service, rollout, standings, now),
             false => Next::Wait(None),
         };
@@ -389,13 +381,13 @@ fn hold(
         (RolloutState::AwaitingPromotion, Promotion::Manual) => Next::Wait(None),
         (RolloutState::AwaitingPromotion, Promotion::Automatic) if !began_anew => {
             if (is_unknown || over > rollout.since + policy.soak) && is_late(rollout, now) {
-                return stop(rollout, INTERRUPTED, now);
+                return interrupted(rollout, now);
             }
             if over > now || is_unknown {
                 return Next::Wait(Some(over).filter(|over| *over > now));
             }
             let canary = Some(Canary { policy: policy.clone(), promoted: true });
-            Next::Change(Rollout { canary, ..moved(rollout, RolloutState::Updating, "", now) })
+            Next::Change(Rollout { canary, ..moved(rollout, RolloutState::Updating, Message::NONE, now) })
         }
         (_, Promotion::Automatic) if service.spec.update.deadline.is_none() => {
             // A soak that begins anew would use up the time of the other replicas.
@@ -404,9 +396,12 @@ fn hold(
             let deadline = rollout
                 .deadline
                 .map(|known| known.max(needed.min(rollout.begun() + whole(rollout) * MAX_SOAKS)));
-            Next::Change(Rollout { deadline, ..moved(rollout, RolloutState::AwaitingPromotion, "", now) })
+            Next::Change(Rollout {
+                deadline,
+                ..moved(rollout, RolloutState::AwaitingPromotion, Message::NONE, now)
+            })
         }
-        _ => Next::Change(moved(rollout, RolloutState::AwaitingPromotion, "", now)),
+        _ => Next::Change(moved(rollout, RolloutState::AwaitingPromotion, Message::NONE, now)),
     }
 }
 
@@ -420,24 +415,22 @@ fn end(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Rollo
     let skipped = standings.iter().filter(is_skipped).count();
     let message = match (failed, skipped) {
         (0, 0) => rollout.message.clone(),
-        (0, skipped) => {
-            format!("{skipped}{SKIPPED}; they follow when it returns")
-        }
-        (failed, 0) => format!("{failed}{FAILED}"),
-        (failed, skipped) => {
-            format!("{failed}{FAILED}, {skipped}{SKIPPED}")
-        }
+        (0, skipped) => message!(ReplicasSkipped { skipped }),
+        (failed, skipped) => message!(ReplicasFailed { failed, skipped }),
     };
     // Why it went back matters more.
     let has_reason = state == RolloutState::RolledBack && failed + skipped > 0 && !rollout.message.is_empty();
-    let message = if has_reason { format!("{}; {message}", rollout.message) } else { message };
-    moved(rollout, state, &message, now)
+    let message = if has_reason { rollout.message.clone().and(message) } else { message };
+    moved(rollout, state, message, now)
 }
 
 /// The message of [`end`] once the skipped replicas have followed.
-pub(super) fn without_skipped(message: &str) -> &str {
-    let Some((before, _)) = message.split_once(SKIPPED) else { return message };
-    before.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches([' ', ',', ';'])
+pub(super) fn without_skipped(message: &Message) -> Message {
+    Message::join(message.parts().into_iter().map(|part| match part.reason() {
+        Some(Reason::ReplicasSkipped { .. }) => Message::NONE,
+        Some(Reason::ReplicasFailed { failed, .. }) => message!(ReplicasFailed { failed, skipped: 0_u64 }),
+        _ => part,
+    }))
 }
 
 /// The pause between two batches, stored when a batch has become good.
@@ -467,6 +460,6 @@ fn good_since(service: &Service, task: &Task) -> Option<ClusterTime> {
     Some(ClusterTime(task.since.0.saturating_sub(u64::try_from(beyond.as_micros()).unwrap_or(u64::MAX))))
 }
 
-fn moved(rollout: &Rollout, state: RolloutState, message: &str, now: ClusterTime) -> Rollout {
-    Rollout { state, message: message.to_owned(), since: now, ..rollout.clone() }
+fn moved(rollout: &Rollout, state: RolloutState, message: Message, now: ClusterTime) -> Rollout {
+    Rollout { state, message, since: now, ..rollout.clone() }
 }

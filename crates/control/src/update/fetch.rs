@@ -25,9 +25,10 @@ use std::{
 
 use model::{
     id::NodeId,
+    message,
     node::NodeState,
     service::{Mode, Rollout, RolloutState, Service, TemplateVersion},
-    session::BIND_MISSING,
+    status::{Message, Reason, ReasonCode},
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -45,9 +46,6 @@ use crate::{
     slots::is_under_way,
     words,
 };
-
-/// Begins the message of a rollout that waits for nodes to fetch.
-const FETCHES: &str = "fetches ";
 
 /// How often a node is asked for an image that it was refused after its rollout had ended.
 const AGAIN: Duration = Duration::from_secs(60);
@@ -80,12 +78,12 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
         {
             let name = words::node_name(pass.store, node);
             let image = &service.spec.template.container.image;
-            let why = match why.starts_with(BIND_MISSING) {
-                true => {
-                    let mend = if why.contains(": /dev/") { "plug it in" } else { "create it" };
-                    format!("node {name}: {why}; {mend}, or constrain the service to nodes that have it")
+            let why = match why.reason() {
+                Some(Reason::BindSourceMissing { path, .. }) if path.starts_with("/dev/") => {
+                    message!(DeviceMissingOnNode { node: name, why })
                 }
-                false => format!("node {name} cannot fetch {image}: {why}"),
+                Some(Reason::BindSourceMissing { .. }) => message!(PathMissingOnNode { node: name, why }),
+                _ => message!(FetchFailed { node: name, image }).because(why),
             };
             standing.fail_ahead(service, why);
         }
@@ -94,7 +92,7 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
     pass.fetches.want(service.id, &fetches, now);
 }
 
-fn wanted_refusal(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option<(NodeId, String)> {
+fn wanted_refusal(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option<(NodeId, Message)> {
     let fetch = wanted(pass, service, standing)?;
     Some((fetch.node, pass.fetches.refusal(&fetch, patience(service), pass.now)?))
 }
@@ -160,11 +158,11 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service) -> Next {
         .delayed
         .iter()
         .find(|(fetch, _)| fetch.service == service.id && open.contains_key(&fetch.node));
-    let delayed = delayed.map_or(String::new(), |(_, why)| format!("; last try: {why}"));
+    let delayed = delayed.map(|(_, why)| why);
     let until = open.values().min().copied().filter(|_| !planted::is(Bug::StopsBeforeFetch));
     // The message of a rollback says first why it goes back.
     let (reason, _) = parts(rollout);
-    let message = joined(reason, until.map(|_| sentence(pass.store, service, open.keys()) + &delayed));
+    let message = reason.and(until.map(|_| sentence(pass.store, service, open.keys(), delayed)));
     if rollout.message != message {
         return Next::Change(Rollout { message, ..rollout.clone() });
     }
@@ -184,8 +182,8 @@ pub(super) fn catch_up(
     if let Some(at) = pass.fetches.ask_again(service.id, AGAIN, pass.now) {
         pass.wake(at, Key::Service(service.id));
     }
-    let failing: BTreeMap<NodeId, &str> = pass.fetches.failing(service.id).collect();
-    let last = |why| format!("{}; last try: {why}", sentence(pass.store, service, failing.keys()));
+    let failing: BTreeMap<NodeId, &Message> = pass.fetches.failing(service.id).collect();
+    let last = |why: &&Message| sentence(pass.store, service, failing.keys(), Some(why));
     let is_behind = |standing: &Standing<'_>| {
         let is_old = standing.goes.is_some_and(|task| !pass.store.is_current(task));
         // With start-first, the first thing that is done in a slot leaves the old replica there.
@@ -197,29 +195,16 @@ pub(super) fn catch_up(
         is_left || standing.frozen.is_some()
     };
     let (reason, _) = parts(rollout);
-    let reason = if standings.iter().any(is_behind) { reason } else { cursor::without_skipped(reason) };
-    let message = joined(reason, failing.values().next().map(last));
+    let reason = if standings.iter().any(is_behind) { reason } else { cursor::without_skipped(&reason) };
+    let message = reason.and(failing.values().next().map(last));
     (rollout.message != message).then(|| Rollout { message, ..rollout.clone() })
 }
 
-fn joined(reason: &str, fetches: Option<String>) -> String {
-    match fetches {
-        Some(fetches) if reason.is_empty() => fetches,
-        Some(fetches) => format!("{reason}; {fetches}"),
-        None => reason.to_owned(),
-    }
-}
-
 /// A rollout's message without what it waits for, and that, if it is for nodes that fetch.
-pub(crate) fn parts(rollout: &Rollout) -> (&str, Option<&str>) {
-    let message = rollout.message.as_str();
-    if message.starts_with(FETCHES) {
-        return ("", Some(message));
-    }
-    match message.find(&format!("; {FETCHES}")) {
-        Some(at) => (&message[..at], Some(&message[at + 2..])),
-        None => (message, None),
-    }
+pub(crate) fn parts(rollout: &Rollout) -> (Message, Option<Message>) {
+    let mut parts = rollout.message.parts();
+    let fetches = parts.pop_if(|last| last.is(ReasonCode::FetchingImage));
+    (Message::join(parts), fetches)
 }
 
 /// Which nodes are named; of more only the number is told.
@@ -229,9 +214,10 @@ fn sentence<'a>(
     store: &Store,
     service: &Service,
     nodes: impl ExactSizeIterator<Item = &'a NodeId>,
-) -> String {
+    last_try: Option<&Message>,
+) -> Message {
     let more = nodes.len().saturating_sub(NAMED);
     let names: Vec<String> = nodes.take(NAMED).map(|node| words::node_name(store, *node)).collect();
-    let more = if more == 0 { String::new() } else { format!(" and {more} more") };
-    format!("{FETCHES}{} on {}{more}", service.spec.template.container.image, names.join(", "))
+    let image = &service.spec.template.container.image;
+    message!(FetchingImage { image, nodes: names.join(", "), more, cause: last_try })
 }

@@ -9,7 +9,9 @@
 use model::{
     exec::MAX_LIFE,
     id::NodeId,
+    message,
     service::{Rollout, RolloutState, Service, Slot},
+    status::Message,
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
@@ -28,7 +30,7 @@ use crate::{
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
     slots, sole_writer, stack, upgrade,
-    words::{node_name, with_cause},
+    words::{cause, node_name},
 };
 
 /// The next step of a rollout that waits for the release of a service that it needs. It has its
@@ -49,14 +51,14 @@ pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> 
     }
     let needed = needed?;
     let why = if order::has_gone_back(service, needed) && !stack::follows_back(pass.store, service, needed) {
-        "has gone back from the release that this one came with"
+        message!(DependencyRolledBack { service: needed.spec.name })
     } else if cursor::is_late(rollout, pass.now) && !needed.is_rolling() {
-        "has not come to its new release"
+        message!(DependencyNotReleased { service: needed.spec.name })
     } else {
         return Some(Next::Wait(None));
     };
     // A way back from here would take all of their stack with it.
-    Some(cursor::stop(rollout, &format!("service {}, which it needs, {why}", needed.spec.name), pass.now))
+    Some(cursor::stop(rollout, why, pass.now))
 }
 
 /// The next step of a release that would stop a database while another service migrates it. It has
@@ -105,8 +107,8 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         if !cursor::is_late(rollout, pass.now) {
             return Some(Next::Wait(None));
         }
-        let why = format!("an earlier pre-deploy hook has not stopped{}", state(pass, Some(earlier)));
-        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+        let why = message!(EarlierHookNotStopped).because(state(pass, Some(earlier)));
+        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
     };
     if pass.has_acted(service.id, Slot::HOOK) {
         return Some(Next::Go);
@@ -129,17 +131,20 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     let counts = |task: &&Task| task.created >= rollout.begun() || ran_on(task);
     let failed = tasks().filter(own).filter(counts).filter(|_| live.is_none());
     if let Some(task) = failed.max_by_key(|task| (task.created, task.id)) {
-        let why = format!("the pre-deploy hook {}{}", task.observed.state, with_cause(task));
-        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+        let why = message!(PreDeployHookFailed { state: task.observed.state }).because(cause(task));
+        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
     }
     // No other begins unasked on what a migration has left halfway while this release waited.
     let broke = |task: &&Task| has_broken_off(task, rollout);
     if let Some(task) =
         tasks().filter(broke).find(|task| live.is_none() && migrates_until(service, task).is_some())
     {
-        let end = if task.observed.state == TaskState::Lost { "was lost" } else { "failed" };
-        let why = format!("the migration of release {} {end}{}", task.template.0, with_cause(task));
-        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+        let why = match task.observed.state {
+            TaskState::Lost => message!(MigrationLost { release: task.template.0 }),
+            _ => message!(MigrationFailed { release: task.template.0 }),
+        };
+        let why = why.because(cause(task));
+        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
     }
     // Correcting a hook makes no new release.
     if live.is_none() && rollout.hook != service.spec.update.pre_deploy {
@@ -168,13 +173,19 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         && store.replicas_of_service(service.id).any(|task| task.is_active() && is_healthy(store, task))
     {
         return Some(noted_as_waiting(store, service, rollout).unwrap_or_else(|| {
-            cursor::give_up(service, rollout, &[], &format!("node {host} says that {full}"), pass.now)
+            cursor::give_up(
+                service,
+                rollout,
+                &[],
+                message!(NodeReports { node: host, cause: full }),
+                pass.now,
+            )
         }));
     }
     let ours = live.filter(own).filter(|task| task.is_active());
     if let Some(other) = live.filter(|task| ours.is_none() && is_on_lost_node(pass.store, task)) {
-        let why = format!("an earlier pre-deploy hook may still run{}", state(pass, Some(other)));
-        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+        let why = message!(EarlierHookMayRun).because(state(pass, Some(other)));
+        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
     }
     let migrates_until = live.filter(|_| ours.is_none()).and_then(|other| migrates_until(service, other));
     // Its own hook and its replicas have all of their time afterwards, and after a wait for a node.
@@ -187,7 +198,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         // A new task, whose time begins now: what is left of this one's may end in a migration.
         let (slot, version) = (Slot::HOOK, task.template);
         let fill = Fill { service, slot, version, previous: None, alongside: None };
-        pass.replace_if_possible(task, fill, "it has a node now, and begins anew".to_owned());
+        pass.replace_if_possible(task, fill, message!(HookPlaced));
         if pass.has_acted(service.id, slot) {
             return Some(if rollout.hook_waits { begins_now() } else { Next::Go });
         }
@@ -198,9 +209,11 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     let begins = ours.map(|task| task.created).or(migrates_until);
     let over = begins.map_or(rollout.begun(), |at| at.max(rollout.begun())) + hook.timeout;
     if (live.is_some() && over <= pass.now) || cursor::is_late(rollout, pass.now) {
-        live.into_iter().filter(|task| task.is_active()).for_each(|task| pass.stop(task, "its time is over"));
-        let why = format!("the pre-deploy hook has not ended within its time{}", state(pass, live));
-        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+        live.into_iter()
+            .filter(|task| task.is_active())
+            .for_each(|task| pass.stop(task, message!(HookTimeout)));
+        let why = message!(PreDeployHookTimeout).because(state(pass, live));
+        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
     }
     pass.wake(over, Key::Service(service.id));
     match (live, ours) {
@@ -210,7 +223,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
             Some(until) if until > pass.now && other.observed.state == TaskState::Running => {
                 pass.wake(until, Key::Service(service.id))
             }
-            _ => pass.stop(other, "another release has come"),
+            _ => pass.stop(other, message!(Superseded)),
         },
         (Some(_), None) => {}
         (None, None) if rollout.hook_waits => return Some(begins_now()),
@@ -240,12 +253,12 @@ fn keep(pass: &mut Pass<'_>, service: &Service, task: &Task) {
     match task.node {
         None => pass.assign(service, task),
         Some(node) if pass.store.node(node).is_none() => {
-            pass.lose(task, "its node is not in the cluster any more");
+            pass.lose(task, message!(NodeLeftCluster));
         }
         Some(_) => {
             for replica in sole_writer::in_way_of(pass.store, service, task) {
                 if !pass.has_acted(service.id, replica.slot) {
-                    pass.stop(replica, "the pre-deploy hook writes to the same data");
+                    pass.stop(replica, message!(StoppedForHook));
                 }
             }
         }
@@ -270,13 +283,13 @@ pub(crate) fn node(store: &Store, service: &Service) -> Option<NodeId> {
 }
 
 /// What is known of it.
-fn state(pass: &Pass<'_>, task: Option<&Task>) -> String {
+fn state(pass: &Pass<'_>, task: Option<&Task>) -> Message {
     let node = |id: NodeId| node_name(pass.store, id);
     match task {
         Some(task) if is_on_lost_node(pass.store, task) => {
-            format!(": node {} is down", task.node.map(node).unwrap_or_default())
+            message!(TaskNodeDown { node: task.node.map(node).unwrap_or_default() })
         }
-        Some(task) => format!(": it is {}{}", task.observed.state, with_cause(task)),
-        None => String::new(),
+        Some(task) => message!(InState { state: task.observed.state }).because(cause(task)),
+        None => Message::NONE,
     }
 }

@@ -68,6 +68,7 @@ use crate::{
 };
 use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
+use model::{message, status::Message};
 use standing::Standing;
 
 /// Between two looks at a replica that waits for room on a drained or paused node.
@@ -106,7 +107,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         if pass.is_full() {
             break;
         }
-        pass.stop_beside(surplus, standing.stays.or(standing.goes), "its slot keeps the healthier task");
+        pass.stop_beside(surplus, standing.stays.or(standing.goes), message!(HealthierTaskKept));
     }
     let renewed = cursor::renewed(pass, service, standings.len())
         .or_else(|| cursor::after_change(service, standings.len()))
@@ -250,8 +251,8 @@ fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
         let broken = template.placement.constraints.iter().find(|constraint| !constraint.admits(node));
         // The release that is being left may be what fills the disk.
         let full = node.facts.full_disk().filter(|_| standing.healthy && !is_way_back);
-        let lacks = broken.map(|broken| format!("does not meet {broken}"));
-        if let Some(lacks) = lacks.or_else(|| full.map(|full| format!("says that {full}")))
+        let lacks = broken.map(|broken| message!(DoesNotMeet { constraint: broken }));
+        if let Some(lacks) = lacks.or_else(|| full.map(|full| message!(ReportsProblem { cause: full })))
             && let home = home::of(pass.store, service, template, standing.slot)
             && home.node() == Some(node.id)
         {
@@ -260,7 +261,10 @@ fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
                 Home::Pinned(pin) => pin.data.to_string(),
                 Home::Open { .. } | Home::Unclear { .. } | Home::Apart { .. } => continue,
             };
-            standing.hold_back(service, format!("node {} has {data} and {lacks}", node.facts.hostname));
+            standing.hold_back(
+                service,
+                message!(DataNodeUnfit { node: node.facts.hostname, data, cause: lacks }),
+            );
         }
     }
 }
@@ -341,7 +345,7 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
         }
         let is_frozen = || old.node.is_some_and(|node| pass.store.freeze_of(node, pass.now).is_some());
         if old.moves && standing.stays.is_none() && is_frozen() {
-            pass.cancel_move(old, "its node is frozen by now");
+            pass.cancel_move(old, message!(MoveFrozen));
             continue;
         }
         // A completed successor is as good as a healthy one; it is no active task any more.
@@ -466,11 +470,11 @@ fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, star
     }
 }
 
-fn replaced_reason(service: &Service, old: &Task) -> String {
+fn replaced_reason(service: &Service, old: &Task) -> Message {
     if old.moves && old.template == service.template {
-        return "moved to another node".to_owned();
+        return message!(Moved);
     }
-    format!("replaced by template {}", service.template.0)
+    message!(Replaced { release: service.template.0 })
 }
 
 /// Whether a global slot's node takes the task that would come next.

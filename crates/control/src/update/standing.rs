@@ -9,6 +9,10 @@ use model::{
     time::ClusterTime,
 };
 
+use model::{
+    message,
+    status::{Message, ReasonCode},
+};
 use planted::Bug;
 use store::Store;
 
@@ -208,7 +212,7 @@ pub(super) struct Standing<'a> {
     /// The successors that have ended for good in its move, during the pause after the last one.
     pub(super) tries: usize,
     /// Why the new template failed here.
-    pub(super) failure: Option<String>,
+    pub(super) failure: Option<Message>,
     /// What is not healthy is no product of this rollout: it neither fails it nor is it in flight.
     pub(super) old_failure: bool,
     /// When to look again.
@@ -318,8 +322,7 @@ impl<'a> Standing<'a> {
                     since + service.spec.update.progress_deadline.max(allowed.unwrap_or_default()),
                 );
                 let slot = words::slot_name(pass.store, self.slot);
-                self.failure =
-                    self.overdue.then(|| format!("the old container of slot {slot} does not stop"));
+                self.failure = self.overdue.then(|| message!(OldContainerDoesNotStop { slot }));
                 self.old_failure = self.held;
             }
             return;
@@ -350,7 +353,8 @@ impl<'a> Standing<'a> {
             // It has had its time, and holds up no other slot.
             self.overdue = given_up.is_some();
             if let Some(fault) = self.fault(service, task).or(given_up) {
-                self.failure = Some(format!("{}: {fault}", self.place(pass, task)));
+                self.failure =
+                    Some(message!(ReplicaFaulted { replica: self.place(pass, task) }).because(fault));
             }
             if self.failure.is_some() {
                 return;
@@ -384,7 +388,7 @@ impl<'a> Standing<'a> {
 
     /// A container that nothing checks, and that ended by itself while its replica was watched: how
     /// it was started does not matter, the next one is no better.
-    fn early_end(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
+    fn early_end(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<Message> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.held)?;
         let brought = task.template == rollout.target && task.created >= rollout.begun();
         let container = &service.template_of(task.template).filter(|_| brought)?.container;
@@ -397,13 +401,20 @@ impl<'a> Standing<'a> {
         let monitor = released.map_or(monitor, |it| monitor.min(it.spec.update.monitor));
         let early = |attempt: &&Attempt| attempt.ran < monitor && !attempt.exit.is_from_outside();
         let Attempt { ran, exit, .. } = task.observed.attempts.iter().find(early)?;
-        let cause =
-            if exit.message.is_empty() { format!("exit code {}", exit.code) } else { exit.message.clone() };
-        Some(format!("{} ended after {} ms: {cause}", self.place(pass, task), ran.as_millis()))
+        let cause = if exit.message.is_empty() {
+            message!(ExitCode { code: exit.code })
+        } else {
+            exit.message.clone()
+        };
+        Some(message!(ReplicaEndedEarly {
+            replica: self.place(pass, task),
+            milliseconds: ran.as_millis(),
+            cause
+        }))
     }
 
     /// What routers saw of a replica that this rollout brought.
-    fn fault<'t>(&self, service: &Service, task: &'t Task) -> Option<&'t str> {
+    fn fault<'t>(&self, service: &Service, task: &'t Task) -> Option<&'t Message> {
         let seen = is_under_way(service) && !self.held && !planted::is(Bug::FaultIgnored);
         let rollout = service.rollout.as_ref().filter(|_| seen)?;
         let brought = task.template == rollout.target && rollout.state != RolloutState::RollingBack;
@@ -450,41 +461,44 @@ impl<'a> Standing<'a> {
         earlier.into_iter().rev().take(row).fold(task.created, ClusterTime::min)
     }
 
-    fn failure_of(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
+    fn failure_of(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<Message> {
         let place = || self.place(pass, task);
-        let message = words::with_cause(task);
+        let cause = words::cause(task);
         let rejections = restart::failures(task);
         // Whoever resumes a rollout has mended what they were about.
         let is_anew = service.rollout.as_ref().is_none_or(|rollout| rollout.resumed <= Some(task.created));
         if rejections >= MAX_REJECTIONS && is_anew {
             let had_spare = service.spec.update.order == UpdateOrder::Auto && !task.devices.is_empty();
-            let hint = match had_spare && message.contains("device") {
-                true => "; with --update-order stop-first it can have the old replica's device",
-                false => "",
-            };
-            return Some(format!("{} was rejected {}{message}{hint}", place(), words::times(rejections)));
+            let hint = (had_spare && cause.has(ReasonCode::DeviceUnavailable))
+                .then(|| message!(StopFirstFreesDevice));
+            let rejected = message!(ReplicaRejected { replica: place(), times: words::times(rejections) });
+            return Some(rejected.because(cause).and(hint));
         }
         if let Some(early) = self.early_end(pass, service, task) {
             return Some(early);
         }
         match (task.observed.state, task.observed.health) {
-            (TaskState::CrashLoop, _) => Some(format!("{} ends again and again{message}", place())),
-            (TaskState::Failed, _) => Some(format!("{} failed{message}", place())),
-            (TaskState::Completed, _) => Some(format!("{} has ended and serves no port{message}", place())),
-            (TaskState::Running, Health::Unhealthy) => Some(format!("{} is unhealthy{message}", place())),
+            (TaskState::CrashLoop, _) => {
+                Some(message!(ReplicaCrashLooping { replica: place() }).because(cause))
+            }
+            (TaskState::Failed, _) => Some(message!(ReplicaFailed { replica: place() }).because(cause)),
+            (TaskState::Completed, _) => Some(message!(ReplicaQuit { replica: place() }).because(cause)),
+            (TaskState::Running, Health::Unhealthy) => {
+                Some(message!(ReplicaUnhealthy { replica: place() }).because(cause))
+            }
             (TaskState::Running, Health::Unready) if self.overdue || !has_proved_itself(service, task) => {
-                Some(format!("{} is not ready{message}", place()))
+                Some(message!(ReplicaNotReady { replica: place() }).because(cause))
             }
             // It may have been healthy for days; that its node is down says nothing of its release.
             _ if self.overdue && !is_on_lost_node(pass.store, task) => {
                 let limit = service.spec.healthy_within().as_secs();
                 let why = match (task.observed.state, task.observed.health) {
-                    (TaskState::Running, Health::Starting) if message.is_empty() => {
-                        "its health check fails, or has a longer interval".to_owned()
+                    (TaskState::Running, Health::Starting) if cause.is_empty() => {
+                        message!(HealthCheckNotPassing)
                     }
-                    (state, _) => format!("it is {state}{message}"),
+                    (state, _) => message!(InState { state }).because(cause),
                 };
-                Some(format!("{} did not become healthy within {limit} s: {why}", place()))
+                Some(message!(ProgressDeadlineExceeded { replica: place(), seconds: limit, why }))
             }
             _ => None,
         }
@@ -593,11 +607,11 @@ impl<'a> Standing<'a> {
 
     /// Why a replica that a rebalance was to move is better off where it is. Its successor would
     /// wait for ever, and hold up the drains and releases of its service.
-    pub(super) fn useless_move(&self) -> Option<String> {
+    pub(super) fn useless_move(&self) -> Option<Message> {
         let old = self.goes.filter(|old| old.moves)?;
         let Some(new) = self.stays else { return self.failure.clone().filter(|_| self.tries > 0) };
         if self.is_refused() || (new.node.is_some() && new.node == old.node) {
-            return Some("no other node suits it any more".to_owned());
+            return Some(message!(MoveUseless));
         }
         self.failure.clone()
     }
@@ -630,7 +644,7 @@ impl<'a> Standing<'a> {
 
     /// Leaves a replica running whose successor its node cannot run; a release that is due here
     /// fails.
-    pub(super) fn hold_back(&mut self, service: &Service, why: String) {
+    pub(super) fn hold_back(&mut self, service: &Service, why: Message) {
         self.awaits_node = true;
         if is_under_way(service) && !self.excluded && self.frozen.is_none() {
             self.fail_ahead(service, why);
@@ -638,7 +652,7 @@ impl<'a> Standing<'a> {
     }
 
     /// Fails the slot before its replica is stopped; under `continue` it is given up.
-    pub(super) fn fail_ahead(&mut self, service: &Service, why: String) {
+    pub(super) fn fail_ahead(&mut self, service: &Service, why: Message) {
         self.failure = Some(why);
         if continues(service) {
             self.give_up();

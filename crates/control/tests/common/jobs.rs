@@ -40,7 +40,7 @@ pub fn operate(world: &mut World, words: &[&str], at: &str, output: &mut String)
             for service in world.store.services() {
                 let Some(status) = &service.job else { continue };
                 let message =
-                    if status.message.is_empty() { String::new() } else { format!(": {}", status.message) };
+                    if status.message.is_empty() { String::new() } else { format!(": {:?}", status.message) };
                 let removing = if service.removing { ", being removed" } else { "" };
                 writeln!(output, "  {} {}{removing}{message}", service.spec.name, status.state)
                     .expect("text");
@@ -53,7 +53,7 @@ pub fn operate(world: &mut World, words: &[&str], at: &str, output: &mut String)
                 for run in &cron.runs {
                     let job = run.job.as_ref().map_or(String::new(), |(_, name)| format!(" {name}"));
                     let message =
-                        if run.message.is_empty() { String::new() } else { format!(": {}", run.message) };
+                        if run.message.is_empty() { String::new() } else { format!(": {:?}", run.message) };
                     writeln!(output, "    {}{job} {}{message}", clock(run.due), run.state).expect("text");
                 }
             }
@@ -105,7 +105,7 @@ pub fn text(world: &World, decision: &Decision) -> String {
     let name = |id: &ServiceId| world.store.service(*id).map_or("(gone)".into(), |s| s.spec.name.clone());
     match decision {
         Decision::EndJob { service, state, message, .. } => {
-            let why = if message.is_empty() { String::new() } else { format!(": {message}") };
+            let why = if message.is_empty() { String::new() } else { format!(": {message:?}") };
             format!("job {} is {state}{why}", name(service))
         }
         Decision::RemoveJob { service, .. } => format!("remove job {}", name(service)),
@@ -119,10 +119,10 @@ pub fn text(world: &World, decision: &Decision) -> String {
                         true => String::new(),
                         false => format!(" instead of {}", replaced.join(", ")),
                     };
-                    let more = if message.is_empty() { String::new() } else { format!(" ({message})") };
+                    let more = if message.is_empty() { String::new() } else { format!(" ({message:?})") };
                     format!("run{instead}{more}")
                 }
-                CronStep::Skip { message } => format!("skip: {message}"),
+                CronStep::Skip { message } => format!("skip: {message:?}"),
             };
             format!("cron {cron} at {}: {what}; next {next}", clock(*due))
         }

@@ -10,9 +10,11 @@ use model::{
     command::{Answer, Command, Decision, Entry, Rejection},
     id::{ClusterId, MemberId, NodeId, ServiceId, TaskId, TokenId},
     identity::{Identity, JoinRole},
+    message,
     node::{Facts, NodeSpec, NodeState},
     service::{Service, ServiceSpec, Slot},
     session::TaskReport,
+    status::Message,
     task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
     time::ClusterTime,
 };
@@ -129,7 +131,11 @@ impl World {
 
     pub fn down(&mut self, id: NodeId) {
         let expected = self.store.node(id).expect("a known node").generation;
-        self.must(Command::NodeDown { id, expected, message: "silent for 1500 ms".into() });
+        self.must(Command::NodeDown {
+            id,
+            expected,
+            message: message!(LoggedError { detail: "silent for 1500 ms" }),
+        });
     }
 
     pub fn change_node(&mut self, id: NodeId, change: impl FnOnce(&mut NodeSpec)) {
@@ -265,20 +271,20 @@ impl World {
             let hook = self.service(task.service).hook_of(task.template).filter(|_| task.slot == Slot::HOOK);
             let image = hook.map_or(&template.container.image, |hook| &hook.command[0]);
             (next.state, next.health, next.message) = match image.split(':').next().unwrap_or_default() {
-                "crashes" => (TaskState::CrashLoop, Health::None, "exit code 1".into()),
-                "refused" => (TaskState::Rejected, Health::None, "no such image".into()),
+                "crashes" => (TaskState::CrashLoop, Health::None, model::legacy::translate("exit code 1")),
+                "refused" => (TaskState::Rejected, Health::None, model::legacy::translate("no such image")),
                 name @ ("ends" | "rests") => {
                     let exit = Exit { code: if name == "ends" { 3 } else { 0 }, ..Exit::default() };
                     next.attempts =
                         vec![Attempt { ran: Duration::from_millis(200), exit, ..Attempt::default() }];
                     next.restarts = 1;
-                    (TaskState::Restarting, Health::None, String::new())
+                    (TaskState::Restarting, Health::None, Message::NONE)
                 }
-                "sick" => (TaskState::Running, Health::Unhealthy, "HTTP 500".into()),
-                "slow" => (TaskState::Running, Health::Starting, String::new()),
-                "job" => (TaskState::Completed, Health::None, String::new()),
-                "fails" => (TaskState::Failed, Health::None, "exit code 3".into()),
-                _ => (TaskState::Running, Health::None, String::new()),
+                "sick" => (TaskState::Running, Health::Unhealthy, model::legacy::translate("HTTP 500")),
+                "slow" => (TaskState::Running, Health::Starting, Message::NONE),
+                "job" => (TaskState::Completed, Health::None, Message::NONE),
+                "fails" => (TaskState::Failed, Health::None, model::legacy::translate("exit code 3")),
+                _ => (TaskState::Running, Health::None, Message::NONE),
             };
             if next.state != TaskState::Rejected {
                 next.container = format!("container of {}", task.id);

@@ -13,6 +13,7 @@ use model::{
     node::{Availability, NodeState},
     release::Release,
     service::{FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, TemplateVersion, UpdateOrder},
+    status::{Message, ReasonCode},
     task::{Task, TaskState},
     validate::validate_service,
 };
@@ -269,10 +270,12 @@ impl Run {
         let runs_cron = plan.decisions.iter().any(|decision| matches!(decision, Decision::RunCron { .. }));
         let is_later = |(_, why): &(usize, Rejection)| match why {
             Rejection::Stale { name, .. } => goes_back || (runs_cron && name.starts_with("report-")),
-            Rejection::Conflict(why) if why.contains("has no template") || why.contains("has no slot") => {
+            Rejection::Conflict(why)
+                if why.as_str().contains("has no template") || why.has(ReasonCode::SlotUnknown) =>
+            {
                 goes_back
             }
-            Rejection::Conflict(why) => runs_cron && why.contains("is over"),
+            Rejection::Conflict(why) => runs_cron && why.as_str().contains("is over"),
             _ => false,
         };
         assert!(rejected.iter().all(is_later), "refused: {rejected:?} of {:?}", plan.decisions);
@@ -407,10 +410,10 @@ impl Run {
             self.run("settle");
             if self.world.store.services().all(|service| self.unwell(service).is_none()) {
                 for service in self.world.store.services().filter(|service| released.contains(&service.id)) {
-                    let why = service.rollout.as_ref().map_or("", |rollout| &rollout.message);
+                    let why = &Message::from(service.rollout.as_ref().map(|rollout| &rollout.message));
                     let is_kept = service.spec.template.container.image == "app:9"
                         || wants_a_person(why)
-                        || why.contains("same deployment");
+                        || why.has(ReasonCode::DeploymentFailed);
                     assert!(is_kept, "a good release of {} went back: {why}", service.spec.name);
                 }
                 return;
@@ -428,7 +431,7 @@ impl Run {
     }
 
     /// What is said of a service that is not whole although it could be.
-    fn unwell(&self, service: &Service) -> Option<Vec<String>> {
+    fn unwell(&self, service: &Service) -> Option<Vec<Message>> {
         let store = &self.world.store;
         let wanted = match service.spec.mode {
             Mode::Replicated(replicas) => replicas as usize,
@@ -438,16 +441,37 @@ impl Run {
         let is_whole =
             store.replicas_of_service(service.id).filter(is_new).count() == wanted && !service.is_rolling();
         let why = control::explain(&store.seen_at(self.world.now), &service.spec.name);
-        (service.job.is_none() && !is_whole && !why.iter().any(|line| wants_a_person(line))).then_some(why)
+        (service.job.is_none() && !is_whole && !why.iter().any(wants_a_person)).then_some(why)
     }
 }
 
 /// Data on a removed node, a port of two services, a need without replicas, and a volume that a way
 /// back has brought to several replicas.
-fn wants_a_person(why: &str) -> bool {
-    let data = ["volume set-home", "has volume"];
-    let others = ["/tcp taken", "waits for service", "--replicas-max-per-node"];
-    data.iter().chain(&others).any(|word| why.contains(word))
+fn wants_a_person(why: &Message) -> bool {
+    use ReasonCode::*;
+    let data = [
+        ConfirmStart,
+        ConfirmReplicaStart,
+        HomeUnknown,
+        HomeRemoved,
+        HomeUnclear,
+        HomeUnclearForReplicas,
+        MachineJoinedAgain,
+        ReadsOtherCopy,
+        VolumesApart,
+        WaitsForEmptyHome,
+        WaitsForHome,
+        DataNodeUnfit,
+    ];
+    let others = [
+        HostPortTaken,
+        DependencyMissing,
+        DependencyUnhealthy,
+        DependencyJobFailed,
+        DependencyJobIncomplete,
+        WaitsForReplicaLimit,
+    ];
+    data.into_iter().chain(others).any(|code| why.has(code))
 }
 
 fn is_good(store: &Store, task: &Task) -> bool {
@@ -474,7 +498,7 @@ fn freeze_holds(world: &World, before: &Store, decision: &Decision) {
     let is_frozen = task.node.is_some_and(|node| before.freeze_of(node, world.now).is_some());
     let is_protected =
         is_frozen && task.observed.is_healthy() && task.faulted.is_none() && !service.overrides_freezes();
-    assert!(!(is_protected && reason.starts_with("replaced by")), "{id} is stopped in a freeze");
+    assert!(!(is_protected && reason.as_str().starts_with("replaced by")), "{id} is stopped in a freeze");
 }
 
 /// I11: a release takes no more replicas down than it may, and is not done while one is down by it.
@@ -502,7 +526,7 @@ fn release_holds(world: &World, before: &Store, service: &Service, decisions: &[
             .count()
     };
     let is_stopped = |task: &Task| {
-        decisions.iter().any(|decision| matches!(decision, Decision::StopTask { id, reason, .. } if *id == task.id && reason.starts_with("replaced by")))
+        decisions.iter().any(|decision| matches!(decision, Decision::StopTask { id, reason, .. } if *id == task.id && reason.as_str().starts_with("replaced by")))
     };
     let stopped = count(&|task| task.is_active() && world.is_healthy(task) && is_stopped(task));
     let down = count(&|task| task.is_active() && task.template == rollout.target && !world.is_healthy(task));

@@ -15,6 +15,7 @@ use agent_core::{
 };
 use model::{
     service::ImagePin,
+    status::Message,
     task::{Exit, Health},
     time::Instant,
 };
@@ -140,11 +141,11 @@ impl Engine {
             Status::Created => ContainerStatus::Created,
             Status::Running { since } => ContainerStatus::Running {
                 health: Health::None,
-                check: String::new(),
+                check: Default::default(),
                 running_for: now.since(since),
             },
             Status::Ended { code, ran } => {
-                ContainerStatus::Ended { exit: Exit { code, oom: false, message: String::new() }, ran }
+                ContainerStatus::Ended { exit: Exit { code, oom: false, message: Message::NONE }, ran }
             }
         };
         Ok(OpOutcome::Container(ContainerView {

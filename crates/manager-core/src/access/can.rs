@@ -8,6 +8,7 @@ use model::{
     id::{MemberId, TokenId},
     identity::Identity,
     item::ItemKind,
+    message,
     network::NetworkSpec,
     node::Availability,
     request::{ApiError, ErrorCode, NodeChange, Request},
@@ -48,7 +49,7 @@ pub(crate) fn can(
         Ok(()) => Ok(Verdict { allowed: true, reason: format!("as {}", own.join(", ")) }),
         Err(error) if error.code == ErrorCode::Denied => {
             // What is asked about by a label has no name.
-            let reason = error.message.replacen("\"\"", &format!("with the label {object}"), 1);
+            let reason = error.message.as_str().replacen("\"\"", &format!("with the label {object}"), 1);
             Ok(Verdict { allowed: false, reason })
         }
         Err(error) => Err(error),
@@ -179,7 +180,7 @@ fn new_service(object: &str) -> ServiceSpec {
 /// A freeze of the nodes with this label.
 fn freeze_of(object: &str) -> Result<FreezeSpec, ApiError> {
     let Ok(UserRole::Beamline(Label { key, value })) = format!("beamline:{object}").parse() else {
-        let message = format!("\"{object}\" names no nodes to freeze; write LABEL=VALUE");
+        let message = message!(FreezeSelectorInvalid { object });
         return Err(ApiError::new(ErrorCode::Invalid, message));
     };
     Ok(FreezeSpec { nodes: [(key, value)].into(), ..FreezeSpec::default() })

@@ -14,6 +14,7 @@ use model::{
     id::MemberId,
     identity::{Identity, Role},
     item::{ItemKind, ItemSpec},
+    message,
     node::Node,
     request::{ApiError, ErrorCode, NodeChange, Request},
     service::{Service, ServiceSpec, TemplateVersion},
@@ -63,7 +64,7 @@ pub(crate) fn decide(store: &Store, identity: &Identity, request: &Request) -> R
         }
         // The one is told who leads before it is judged, the other is judged by its token.
         Identity::Bearer(_) | Identity::Deployer { .. } => {
-            let message = format!("{identity} may ask once the leader has verified its token");
+            let message = message!(TokenUnverified { identity });
             Err(ApiError::new(ErrorCode::Unauthenticated, message))
         }
         // Only to be told who leads.
@@ -73,7 +74,7 @@ pub(crate) fn decide(store: &Store, identity: &Identity, request: &Request) -> R
         // The proof that it brings is judged next.
         Identity::Anonymous if matches!(need, Need::LogIn | Need::Greet) => Ok(()),
         Identity::Anonymous => {
-            let message = format!("{identity} may only join or log in; for this it needs a certificate");
+            let message = message!(CertificateRequired { identity });
             Err(ApiError::new(ErrorCode::Unauthenticated, message))
         }
     }
@@ -92,10 +93,7 @@ pub(crate) fn roles(store: &Store, identity: &Identity) -> Result<Vec<UserRole>,
             let service = store.known_container(name, *task, *node)?;
             let roles = store.docker_roles(service);
             if roles.is_empty() {
-                let message = format!(
-                    "{identity} has no grant for the managers' Docker API (any more); ask an admin: \
-                     orchctl policy set grants-{name} --service {name} --grant-docker-api"
-                );
+                let message = message!(NoDockerApiGrant { identity, name });
                 return Err(ApiError::new(ErrorCode::Denied, message));
             }
             roles
@@ -125,7 +123,11 @@ fn manager_may(own: MemberId, need: Need<'_>) -> bool {
 }
 
 fn allow(allowed: bool, identity: &Identity, may: &str) -> Result<(), ApiError> {
-    if allowed { Ok(()) } else { Err(ApiError::new(ErrorCode::Denied, format!("{identity} may {may}"))) }
+    if allowed {
+        Ok(())
+    } else {
+        Err(ApiError::new(ErrorCode::Denied, message!(IdentityRestricted { identity, may })))
+    }
 }
 
 /// A person or a script, and what the state says of it.
@@ -264,19 +266,15 @@ impl<'a> Person<'a> {
                 self.must(self.is(&UserRole::Admin), || "change managers".into(), "admin")
             }
             Need::Exchange => {
-                let message = format!(
-                    "{} has a certificate: an ID token is presented without one (no context)",
-                    self.identity
-                );
+                let message = message!(CertificateWithIdToken { identity: self.identity });
                 Err(ApiError::new(ErrorCode::Denied, message))
             }
             Need::LogIn => {
-                let message = format!("{} has a certificate; a login comes without one", self.identity);
+                let message = message!(CertificateWithLogin { identity: self.identity });
                 Err(ApiError::new(ErrorCode::Denied, message))
             }
             Need::Member | Need::Reenrol | Need::Join(_) => {
-                let message =
-                    format!("{} may not do this: it is for managers and machines that join", self.identity);
+                let message = message!(ForManagersOnly { identity: self.identity });
                 Err(ApiError::new(ErrorCode::Denied, message))
             }
         }
@@ -614,11 +612,8 @@ impl<'a> Person<'a> {
         let admins = self.store.users().iter().filter(|user| user.spec.roles.contains(&UserRole::Admin));
         let named: Vec<&str> = admins.take(NAMED).map(|user| user.spec.name.as_str()).collect();
         let whom = if named.is_empty() { String::new() } else { format!(" ({})", named.join(", ")) };
-        let message = format!(
-            "{} has the role {} and may not {doing}: this takes the role {role}; ask an admin{whom}",
-            self.identity,
-            own.join(", ")
-        );
+        let message =
+            message!(RoleRequired { identity: self.identity, roles: own.join(", "), doing, role, whom });
         Err(ApiError::new(ErrorCode::Denied, message))
     }
 }

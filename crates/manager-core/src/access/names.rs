@@ -12,6 +12,7 @@ use model::{
     access::UserRole,
     container::{ContainerSpec, MountSource},
     item::ItemKind,
+    message,
     request::ApiError,
     route::IngressPort,
     service::{ServiceSpec, TaskTemplate},
@@ -287,7 +288,7 @@ impl Person<'_> {
         self.item(doing, kind, name).map_err(|mut refusal| {
             if let Some(team) = self.scopes().next().cloned().map(UserRole::Team) {
                 let command = share_command(self.store, &resource, Some(team));
-                refusal.message += &format!(", or its team for `{command}`");
+                refusal.message = message!(AskOwningTeam { cause: refusal.message, command });
             }
             refusal
         })

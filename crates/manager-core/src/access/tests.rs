@@ -774,7 +774,7 @@ fn a_refusal_says_which_role_it_takes_and_whom_to_ask() {
     let (viewer, admin) = (world.user(&["viewer"]), world.user(&["admin"]));
     let refusal = decide(&world.store, &viewer, &update("ispyb", "mx")).expect_err("may only read");
     for word in ["user u1", "role viewer", "update \"ispyb\"", "team:ispyb", "u2"] {
-        assert!(refusal.message.contains(word), "{word}: {refusal}");
+        assert!(refusal.message.as_str().contains(word), "{word}: {refusal}");
     }
     assert!(decide(&world.store, &admin, &update("ispyb", "mx")).is_ok());
 }

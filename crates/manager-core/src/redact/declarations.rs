@@ -18,7 +18,7 @@ use model::{
     volume::{BackupPlan, VolumeSpec},
 };
 
-use super::{Redactor, messages::hide};
+use super::{Redactor, messages::hide_text};
 
 impl Redactor<'_> {
     /// The service with every declaration that it holds redacted. The rest is the managers' state.
@@ -78,10 +78,10 @@ impl Redactor<'_> {
             verify: hidden(plan.verify.as_ref()),
         });
         let (mut backup_problem, mut moving) = (spec.backup_problem.clone(), spec.moving.clone());
-        hide(&mut backup_problem);
+        hide_text(&mut backup_problem);
         if let Some(moving) = &mut moving {
-            hide(&mut moving.problem);
-            hide(&mut moving.last_try);
+            hide_text(&mut moving.problem);
+            hide_text(&mut moving.last_try);
         }
         VolumeSpec {
             name: spec.name.clone(),

@@ -8,31 +8,30 @@ use std::{mem::take, sync::Arc};
 use model::{
     event::{Event, EventKind, ObjectChange, ServiceChange},
     hidden::{HIDDEN, hide_output},
+    message,
     node::{Availability, Node},
     request::{PolicyVerdict, Waiting},
     service::Service,
     share::ResourceKind,
+    status::{Message, SubjectKind},
     task::{Observed, Task},
 };
 
 use super::Redactor;
 
-const DRAINED: &str = "is being drained, and other teams' tasks are still on it";
-
 impl Redactor<'_> {
     /// Redacts the answer to `why`.
-    pub(crate) fn explanation(&self, of: &str, sentences: &mut Vec<String>) {
+    pub(crate) fn explanation(&self, of: &str, sentences: &mut Vec<Message>) {
         let (person, store) = (self.person, self.person.store);
         let cron = store.cron_by_name(of);
         let is_workload =
             cron.is_some() || store.resolve_service(of).is_ok() || store.resolve_task(of).is_ok();
         if !is_workload && self.is_foreign_drain(of) {
-            *sentences = vec![format!("node {of} {DRAINED}")];
+            *sentences = vec![message!(AboutNode { node: of, why: message!(ForeignDrain) })];
         } else if !is_workload {
             sentences.iter_mut().for_each(hide_output);
         } else if !person.reads_logs(of) || cron.is_some_and(|cron| !person.may_change_cron(cron)) {
-            *sentences =
-                vec![format!("\"{of}\" belongs to another team; orchctl ps shows the states of its tasks")];
+            *sentences = vec![message!(OfOtherTeam { name: of })];
         }
     }
 
@@ -79,11 +78,12 @@ impl Redactor<'_> {
     }
 
     pub(super) fn waiting(&self, waiting: &mut Waiting) {
-        let is_readable = match waiting.subject() {
-            ("service" | "job", name) => self.person.reads_logs(name),
-            ("cron", name) => self.owns_cron(name),
-            ("volume", name) => self.owns(ResourceKind::Volume, name),
-            ("node", name) if self.is_foreign_drain(name) => return DRAINED.clone_into(&mut waiting.why),
+        let name = &waiting.object.name;
+        let is_readable = match waiting.object.kind {
+            SubjectKind::Service | SubjectKind::Job => self.person.reads_logs(name),
+            SubjectKind::Cron => self.owns_cron(name),
+            SubjectKind::Volume => self.owns(ResourceKind::Volume, name),
+            SubjectKind::Node if self.is_foreign_drain(name) => return waiting.why = message!(ForeignDrain),
             _ => return hide_output(&mut waiting.why),
         };
         if !is_readable {
@@ -115,17 +115,18 @@ impl Redactor<'_> {
 
     /// A breach quotes the declaration; the name of its rule stays.
     pub(super) fn policy_verdict(&self, verdict: &mut PolicyVerdict) {
-        let is_own = match verdict.what.split_once(' ') {
-            Some(("service", name)) => {
-                self.person.store.service_by_name(name).is_some_and(|it| self.person.may_change(it))
+        let name = &verdict.object.name;
+        let is_own = match verdict.object.kind {
+            SubjectKind::Service | SubjectKind::Job => {
+                self.person.store.service_by_name(name).is_some_and(|service| self.person.may_change(service))
             }
-            Some(("cron", name)) => self.owns_cron(name),
+            SubjectKind::Cron => self.owns_cron(name),
             // Sums of quotas.
             _ => true,
         };
         for breach in verdict.refusal.breaches.iter_mut().filter(|_| !is_own) {
-            hide(&mut breach.message);
-            hide(&mut breach.ask);
+            hide_text(&mut breach.message);
+            hide_text(&mut breach.ask);
         }
     }
 
@@ -144,8 +145,14 @@ impl Redactor<'_> {
     }
 }
 
-pub(super) fn hide(message: &mut String) {
+pub(super) fn hide(message: &mut Message) {
     if !message.is_empty() {
-        HIDDEN.clone_into(message);
+        *message = message!(Hidden);
+    }
+}
+
+pub(super) fn hide_text(text: &mut String) {
+    if !text.is_empty() {
+        HIDDEN.clone_into(text);
     }
 }

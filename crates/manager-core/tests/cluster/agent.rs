@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
+    message,
     node::{Facts, Incarnation},
     registry::{DefaultRegistry, Login},
     restore::{Checkpoint, RunningTask},
@@ -13,6 +14,7 @@ use model::{
         AgentMessage, Assignment, AssignmentSet, Fence, FetchWish, FileAnswer, ManagerMessage, PROTOCOL,
         RouteChange, TaskReport, set_hash,
     },
+    status::Message,
     task::{DesiredState, Observed, TaskState},
 };
 
@@ -225,9 +227,14 @@ impl Agent {
                     // It has no paths.
                     _ if !wish.binds.is_empty() => AgentMessage::Fetched {
                         fetch: wish.fetch,
-                        outcome: Err(model::session::BIND_MISSING.into()),
+                        outcome: Err("no such path".into()),
+                        why: message!(BindSourceMissing { path: wish.binds[0] }),
                     },
-                    Some(outcome) => AgentMessage::Fetched { fetch: wish.fetch, outcome: outcome.clone() },
+                    Some(outcome) => AgentMessage::Fetched {
+                        fetch: wish.fetch,
+                        outcome: outcome.clone(),
+                        why: Message::NONE,
+                    },
                     None => AgentMessage::FetchDelayed { fetch: wish.fetch, why: "no route to host".into() },
                 };
                 wishes.into_iter().map(says).collect()

@@ -5,10 +5,13 @@ use model::{
     identity::{Identity, JoinRole},
     request::{ApiError, AuthorityView, ErrorCode, Request, Response, Successor},
     sealed::Clear,
+    status::ReasonCode,
 };
 
-use crate::sealing::lies_in_clear;
-use crate::world::{CSR, ONE, World, admin};
+use crate::{
+    sealing::lies_in_clear,
+    world::{CSR, ONE, World, admin},
+};
 
 const KEY: &str = "the key of the second authority";
 
@@ -85,7 +88,7 @@ fn everybody_is_told_and_those_that_are_behind_are_named_until_they_have_renewed
     assert_eq!((behind.managers.len(), behind.nodes.len()), (0, 1));
     assert!(behind.nodes[0].returns, "the key of the one that is away is known");
     let refused = finish(&mut world, false).expect_err("a node is away");
-    assert!(refused.message.contains("--leave-behind"), "{refused}");
+    assert!(refused.message.has(ReasonCode::NodesOnFormerAuthority), "{refused}");
     finish(&mut world, true).expect("finished");
     let known = |text: String, of: &str| text.lines().any(|line| line == of);
     world.until("all managers part with the former one", |world| {

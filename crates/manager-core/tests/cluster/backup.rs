@@ -10,6 +10,7 @@ use model::{
     id::{MemberId, TaskId},
     identity::Identity,
     job::{JobPolicy, OnLost},
+    message,
     request::{ErrorCode, Request},
     service::{RolloutState, ServiceSpec, UpdateOrder},
     session::{AgentMessage, TaskReport},
@@ -18,7 +19,7 @@ use model::{
 
 use crate::{
     jobs, volume_moves,
-    world::{ONE, World, admin, spec},
+    world::{ONE, World, admin, spec, text},
 };
 
 fn backup() -> Request {
@@ -118,7 +119,7 @@ fn what_was_under_way_at_the_backup_does_not_happen_a_second_time() {
     let is_over = |name| service(name).job.as_ref().expect("a job").is_over();
     assert_eq!((is_over("once"), is_over("again")), (true, false));
     let runs = &store.cron_by_name("sync").expect("known").runs;
-    assert!(runs[0].state == RunState::Skipped && runs[0].message.contains("restored"), "{runs:?}");
+    assert!(runs[0].state == RunState::Skipped && runs[0].message.as_str().contains("restored"), "{runs:?}");
 }
 
 #[test]
@@ -199,7 +200,7 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
         }
         world.volume_work.clear();
         let member = bring_back(&mut world, &made);
-        let why = |world: &World| control::explain(world.store(member), "db").join("\n");
+        let why = |world: &World| text(&control::explain(world.store(member), "db"));
         world.until("the doubt", |world| why(world).contains("may have moved before the managers' restore"));
         world.run_for(Duration::from_secs(30));
         let runs = |world: &World| world.store(member).tasks().find(|task| task.is_active())?.node;
@@ -207,7 +208,7 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
 
         let to = Some(other.to_string());
         let moved = world.insist(admin(), Request::MoveVolume { volume: "data".into(), to, replace: true });
-        assert!(moved.is_err_and(|refusal| refusal.message.contains("volume set-home data")));
+        assert!(moved.is_err_and(|refusal| refusal.message.as_str().contains("volume set-home data")));
 
         let settings = world.store(member).cluster().expect("known").settings.clone();
         let volume_homes = [("data".into(), other)].into();
@@ -298,14 +299,14 @@ fn a_volume_whose_writer_is_held_back_after_a_restore_is_not_moved() {
     world.admin(Request::MoveVolume { volume: "data".into(), to: to.clone(), replace: true });
     let writer = world.store(member).tasks().find(|task| task.is_active()).expect("a writer");
     let (task, node) = (writer.id, writer.node.expect("placed"));
-    let message = model::task::REPLACED_BEFORE_RESTORE.into();
+    let message = message!(ReplacedBeforeRestore { volume: "data", service: "db" });
     let observed = Observed { state: TaskState::Preparing, attempt: 2, message, ..Observed::default() };
     world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
     world.run_for(Duration::from_secs(2));
     let begun = world.store(member).cluster().expect("known").volumes[0].spec.moving.clone();
     assert_eq!(begun.expect("begun").problem, "the managers were restored or recovered");
     let moved = world.insist(admin(), Request::MoveVolume { volume: "data".into(), to, replace: true });
-    assert!(moved.is_err_and(|refusal| refusal.message.contains("volume set-home data")));
+    assert!(moved.is_err_and(|refusal| refusal.message.as_str().contains("volume set-home data")));
 }
 
 #[test]
@@ -345,7 +346,9 @@ fn a_hook_of_the_backup_is_marked_for_its_node_and_a_rehearsal_is_not_backed_up(
     world.until("its node has forgotten it", |world| hook(world).is_none());
     bring_back_as(&mut world, &made, true);
     world.until("it is marked", |world| hook(world) == Some(true));
-    assert!(world.insist(admin(), backup()).is_err_and(|refusal| refusal.message.contains("rehearsal")));
+    assert!(
+        world.insist(admin(), backup()).is_err_and(|refusal| refusal.message.as_str().contains("rehearsal"))
+    );
 }
 
 #[test]

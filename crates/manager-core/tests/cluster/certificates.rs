@@ -16,7 +16,7 @@ use model::{
 };
 use seal::Keyring;
 
-use crate::world::{ONE, World, admin, spec};
+use crate::world::{ONE, World, admin, spec, text};
 
 const HOST: &str = "web.site.example";
 const SECRET: &str = "acme:web.site.example";
@@ -60,7 +60,7 @@ fn presented(world: &World, node: NodeId) -> Option<u64> {
 
 fn why(world: &mut World) -> String {
     match world.insist(admin(), Request::Explain("web".into())) {
-        Ok(Response::Explanation(lines)) => lines.join("\n"),
+        Ok(Response::Explanation(lines)) => text(&lines),
         other => panic!("{other:?}"),
     }
 }
@@ -70,7 +70,7 @@ fn certificate_is_ordered_once_and_renewed_after_two_thirds_of_its_life_by_whoev
     let mut world = World::of_three(91);
     let node = world.join_node();
     let refused = world.insist(admin(), web()).expect_err("nobody issues it");
-    assert!(refused.problems[0].message.contains("orchctl acme set"), "{refused:?}");
+    assert!(refused.problems[0].message.as_str().contains("orchctl acme set"), "{refused:?}");
     world.issue = Some(issues);
     authority(&mut world, "it@site.example");
     world.insist(admin(), web()).expect("declared");

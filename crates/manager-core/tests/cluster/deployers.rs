@@ -267,8 +267,8 @@ fn every_request_is_answered_as_the_table_says_and_a_refusal_changes_nothing() {
         match (refusal, answer) {
             (Some(why), Err(error)) => {
                 assert_eq!(error.code, ErrorCode::Denied, "{request:?}: {error}");
-                assert!(error.message.contains(why), "{request:?} says {why:?}: {error}");
-                assert!(error.message.contains("ask an administrator"), "{error}");
+                assert!(error.message.as_str().contains(why), "{request:?} says {why:?}: {error}");
+                assert!(error.message.as_str().contains("ask an administrator"), "{error}");
                 assert_eq!(world.store(ONE).objects_hash(), before, "{request:?}");
             }
             (None, Err(error)) => {
@@ -301,7 +301,7 @@ fn each_verb_is_needed_for_what_it_is_for() {
         let mut world = with_services(World::new(52));
         let without = token_of(&mut world, grant(&others), TTL);
         let error = world.insist(without, request.clone()).expect_err("refused");
-        assert!(error.message.contains(&format!("does not allow {needed}")), "{error}");
+        assert!(error.message.as_str().contains(&format!("does not allow {needed}")), "{error}");
     }
 }
 
@@ -479,7 +479,7 @@ fn tag_of_a_version_is_taken_where_its_registry_says_what_it_means() {
     let bearer = token(&mut world, TTL);
     let tagged = || deploy("web", "reg.example/web:2", ReleaseNote::default());
     let error = world.insist(bearer.clone(), tagged()).expect_err("nobody knows");
-    assert!(error.message.contains("is not declared"), "{error}");
+    assert!(error.message.as_str().contains("is not declared"), "{error}");
     world.registry = Some(knows_everything);
     let registry = RegistrySpec { host: "reg.example".into(), ..RegistrySpec::default() };
     world.admin(Request::put(Object::Registry(Box::new(registry))));
@@ -505,12 +505,12 @@ fn canaries_that_the_service_declares_are_not_replaced() {
     let weaker = CanaryPolicy { soak: Duration::ZERO, promotion: Promotion::Automatic, ..policy };
     let note = ReleaseNote { canary: Some(weaker), ..ReleaseNote::default() };
     let error = world.insist(bearer.clone(), deploy("web", &digest('a'), note)).expect_err("refused");
-    assert!(error.message.contains("canaries of its own"), "{error}");
+    assert!(error.message.as_str().contains("canaries of its own"), "{error}");
     world.insist(bearer.clone(), deploy("web", &digest('a'), ReleaseNote::default())).expect("accepted");
     let back = || Request::RollbackService("web".into());
     world.insist(bearer.clone(), back()).expect("it was not done");
     let error = world.insist(bearer, back()).expect_err("it would reach all replicas");
-    assert!(error.message.contains("without its canaries"), "{error}");
+    assert!(error.message.as_str().contains("without its canaries"), "{error}");
 }
 
 #[test]
@@ -526,8 +526,8 @@ fn token_that_a_pipeline_uses_is_told_before_it_ends() {
     assert_eq!(told(&world, 28 * day), None, "nobody has used it");
     world.insist(ci, deploy("web", &digest('a'), ReleaseNote::default())).expect("accepted");
     assert_eq!(told(&world, 26 * day), None);
-    assert!(told(&world, 28 * day).expect("told").starts_with("it ends within 48 h"));
-    assert!(told(&world, 31 * day).expect("told").starts_with("it has ended"));
+    assert!(told(&world, 28 * day).expect("told").as_str().starts_with("it ends within 48 h"));
+    assert!(told(&world, 31 * day).expect("told").as_str().starts_with("it has ended"));
 }
 
 #[test]
@@ -543,7 +543,7 @@ fn token_for_a_name_without_a_registry_deploys_no_image_of_docker_hub() {
         let image = format!("{repository}@sha256:{}", "a".repeat(64));
         world.insist(bearer.clone(), deploy("web", &image, ReleaseNote::default())).map_err(|it| it.message)
     };
-    assert!(brings("docker.io/mx/web").expect_err("another owner's").contains("another registry's"));
+    assert!(brings("docker.io/mx/web").expect_err("another owner's").as_str().contains("another registry's"));
     brings("mx/web").expect("its own");
 }
 

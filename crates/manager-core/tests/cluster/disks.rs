@@ -22,7 +22,7 @@ fn others(world: &World, than: MemberId) -> Vec<MemberId> {
 
 fn waiting(world: &mut World, what: &str) -> Option<String> {
     let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
-    status.waiting.into_iter().find(|waiting| waiting.what == what).map(|waiting| waiting.why)
+    status.waiting.into_iter().find(|waiting| waiting.what == what).map(|waiting| waiting.why.to_string())
 }
 
 fn create(name: &str) -> Request {
@@ -109,7 +109,8 @@ fn status_says_that_changes_wait_once_the_disks_of_a_majority_hang() {
         let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
         let hanging = status.members.iter().filter(|row| row.reachable && row.disk_hangs);
         assert_eq!(hanging.count(), before + 1);
-        let is_stopped = status.waiting.iter().any(|waiting| waiting.why.contains("too few managers"));
+        let is_stopped =
+            status.waiting.iter().any(|waiting| waiting.why.as_str().contains("too few managers"));
         assert_eq!(is_stopped, before == 1, "{:?}", status.waiting);
         assert_eq!(status.waiting.iter().any(|waiting| waiting.stops_changes), is_stopped);
     }
@@ -310,5 +311,5 @@ fn leader_without_its_reserve_says_that_nothing_is_replaced() {
     let name = format!("manager {}", world.store(id).member(id).expect("known").name);
     assert!(waiting(&mut world, &name).is_some_and(|why| why.contains("not replaced")));
     let why = format!("{:?}", world.insist(admin(), Request::Explain("web".into())));
-    assert!(why.contains("the leader's disk is full"), "{why}");
+    assert!(why.contains("ClusterStalled"), "{why}");
 }

@@ -7,7 +7,7 @@ use model::{
     task::Task,
 };
 
-use crate::world::{ONE, World, admin, spec};
+use crate::world::{ONE, World, admin, spec, text};
 
 const NEED: &str = "tcp:db.site.example:3306";
 
@@ -28,10 +28,7 @@ fn a_service_waits_until_managers_reach_what_it_needs_outside_the_cluster() {
     assert!(!is_placed(&world));
     let why = world.insist(admin(), Request::Explain("web".into()));
     let Ok(Response::Explanation(lines)) = why else { panic!("{why:?}") };
-    assert!(
-        lines.join("\n").contains("db.site.example:3306, which managers cannot reach: refused"),
-        "{lines:?}"
-    );
+    assert!(text(&lines).contains("db.site.example:3306, which managers cannot reach: refused"), "{lines:?}");
 
     let before = world.store(ONE).applied();
     world.is_external_away = false;

@@ -22,6 +22,7 @@ use model::{
     request::{Consistency, ReenrolRequest, Request, TaskFilter},
     service::{CanaryPolicy, ImagePin, ReleaseNote, RestartPolicy, RolloutStep, TemplateVersion},
     session::{AgentMessage, Seen},
+    status::Message,
     task::TaskState,
     time::ClusterTime,
     traffic::ServiceCounts,
@@ -76,8 +77,8 @@ fn drain(manager: &mut Manager, now: model::time::Now) -> (String, bool) {
             }
             Action::Notice(notice) => said.push_str(&notice.text),
             Action::Reply { result: Err(error), .. } => {
-                said.push_str(&error.message);
-                error.problems.iter().for_each(|problem| said.push_str(&problem.message));
+                said.push_str(error.message.as_str());
+                error.problems.iter().for_each(|problem| said.push_str(problem.message.as_str()));
             }
             Action::Halt { reason } | Action::Retire { reason } => {
                 said.push_str(&reason);
@@ -142,7 +143,7 @@ fn fuzz_agent_messages() {
             services: vec![ServiceCounts { service, counts: Default::default() }],
         },
         AgentMessage::PullWish { pull: task, image: image() },
-        AgentMessage::Fetched { fetch: task, outcome: Err("no such image".into()) },
+        AgentMessage::Fetched { fetch: task, outcome: Err("no such image".into()), why: Message::NONE },
         AgentMessage::FetchDelayed { fetch: task, why: "no route to host".into() },
         AgentMessage::PullEnded { pull: task, came: true },
         AgentMessage::FileWish { task },

@@ -22,7 +22,7 @@ use model::{
     task::TaskState,
 };
 
-use crate::world::{ONE, World, admin, spec};
+use crate::world::{ONE, World, admin, spec, text};
 
 const OWN: &str = "lab/web:1";
 const TAG: &str = "reg.example/app:latest";
@@ -406,7 +406,10 @@ fn release_whose_image_never_comes_fails_with_the_reason_and_stops_nothing() {
             web(world).rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused)
         });
         let message = web(&world).rollout.clone().expect("a rollout").message;
-        assert!(message.contains("cannot fetch reg.example/app:2: ") && message.contains(why), "{message}");
+        assert!(
+            message.as_str().contains("cannot fetch reg.example/app:2: ") && message.as_str().contains(why),
+            "{message}"
+        );
         world.run_for(Duration::from_secs(60));
         assert_eq!(agent(&mut world, node).states, before, "what ran goes on");
     }
@@ -419,7 +422,7 @@ fn follows_only_with_the_image(world: &mut World, node: NodeId, why: &str) {
     assert_eq!(agent(world, node).states, before, "what ran goes on");
     let Ok(Response::Status(status)) = world.insist(admin(), Request::GetStatus) else { panic!("no status") };
     let says = |text: &str| text.contains("keep the older template") && text.ends_with(why);
-    assert!(status.waiting.iter().any(|waiting| says(&waiting.why)), "{:?}", status.waiting);
+    assert!(status.waiting.iter().any(|waiting| says(waiting.why.as_str())), "{:?}", status.waiting);
     agent(world, node).fetched = Some(Ok(()));
     world.run_for(Duration::from_secs(61));
     settled(world);
@@ -443,7 +446,7 @@ fn workstation_that_was_off_for_a_release_keeps_its_replica_until_it_has_the_ima
     world.run_for(Duration::from_secs(10));
     assert!(!web(&world).rollout.as_ref().expect("a rollout").has_gone_past_failures());
     follows_only_with_the_image(&mut world, node, "last try: pull failed");
-    assert_eq!(web(&world).rollout.as_ref().expect("a rollout").message, "");
+    assert_eq!(web(&world).rollout.as_ref().expect("a rollout").message.as_str(), "");
 }
 
 #[test]
@@ -480,9 +483,9 @@ fn rollback_says_which_image_it_waits_for() {
     agent(&mut world, node).fetched = None;
     world.admin(Request::RollbackService("web".into()));
     let message = |world: &World| web(world).rollout.clone().expect("a rollout").message;
-    world.until("the reason", |world| message(world).ends_with("last try: no route to host"));
-    assert!(message(&world).starts_with(&format!("rolled back on request; fetches {TAG} on ")));
-    let why = control::explain(world.store(ONE), "web").join("\n");
+    world.until("the reason", |world| message(world).as_str().ends_with("last try: no route to host"));
+    assert!(message(&world).as_str().starts_with(&format!("rolled back on request; fetches {TAG} on ")));
+    let why = text(&control::explain(world.store(ONE), "web"));
     assert!(
         why.contains("because rolled back on request: 1 tasks to go; before it stops a replica it fetches"),
         "{why}"
@@ -504,7 +507,10 @@ fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
         vec![Mount { source, target, read_only: true, cache: false, shared: false }];
     update(&mut world, spec.clone());
     world.until("the release fails", |world| {
-        web(world).rollout.as_ref().is_some_and(|rollout| rollout.message.contains("constrain the service"))
+        web(world)
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.message.as_str().contains("constrain the service"))
     });
     spec.template.placement.constraints = vec![format!("node.id=={other}").parse().expect("a constraint")];
     update(&mut world, spec);
@@ -516,7 +522,10 @@ fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
     settled(&mut world);
     deploy(&mut world, "reg.example/app:2").expect("accepted");
     world.until("the release fails", |world| {
-        web(world).rollout.as_ref().is_some_and(|rollout| rollout.message.contains("constrain the service"))
+        web(world)
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.message.as_str().contains("constrain the service"))
     });
 }
 
@@ -580,7 +589,7 @@ fn image_that_was_removed_since_it_was_fetched_stops_no_replica() {
     agent(&mut world, node).fetched = None;
     world.run_for(Duration::from_secs(120));
     assert_eq!(runs(&world, 1), 1, "the other one runs on");
-    assert!(web(&world).rollout.as_ref().expect("a rollout").message.ends_with("no route to host"));
+    assert!(web(&world).rollout.as_ref().expect("a rollout").message.as_str().ends_with("no route to host"));
     agent(&mut world, node).fetched = Some(Ok(()));
     world.hang_up(node);
     world.until("both are replaced", |world| runs(world, 2) == 2);

@@ -157,7 +157,10 @@ fn a_config_that_would_break_a_crons_next_run_is_refused() {
         except: Vec::new(),
     };
     let refused = world.insist(admin(), update).expect_err("refused");
-    assert!(refused.message.contains("cron dump mounts config conf but not secret key"), "{refused}");
+    assert!(
+        refused.message.as_str().contains("cron dump mounts config conf but not secret key"),
+        "{refused}"
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@ use model::{
     cluster::ClusterSettings,
     identity::{Identity, JoinRole},
     request::{ApiError, ErrorCode, JoinerView, Request, Response},
+    status::ReasonCode,
 };
 
 use crate::world::{ONE, World, admin};
@@ -49,7 +50,7 @@ fn a_manager_waits_and_joins_when_it_is_approved_under_the_fingerprint_that_both
     assert!(waiting(&mut world).is_empty());
     let Ok(Response::Status(status)) = world.insist(admin(), Request::GetStatus) else { panic!("no status") };
     let told = status.waiting.iter().find(|waiting| waiting.what == "manager m2").expect("it is not heard");
-    assert!(told.why.contains("may not be started yet"), "{told:?}");
+    assert!(told.why.as_str().contains("may not be started yet"), "{told:?}");
 }
 
 #[test]
@@ -59,10 +60,13 @@ fn a_manager_that_is_denied_is_told_so_and_nodes_and_others_do_not_wait() {
     world.join_node();
     let ((identity, request), fingerprint) = told_to_wait(&mut world, "m2");
     let unknown = judge(&mut world, "m9", true).expect_err("nobody");
-    assert!(unknown.code == ErrorCode::NotFound && unknown.message.contains("manager pending"), "{unknown}");
+    assert!(
+        unknown.code == ErrorCode::NotFound && unknown.message.as_str().contains("manager pending"),
+        "{unknown}"
+    );
     judge(&mut world, &fingerprint[..9], false).expect("denied");
     let refused = world.insist(identity, request).expect_err("denied");
-    assert!(refused.code == ErrorCode::Denied && refused.message.contains("denied it"), "{refused}");
+    assert!(refused.code == ErrorCode::Denied && refused.message.has(ReasonCode::JoinDenied), "{refused}");
     assert_eq!(world.store(ONE).members().count(), 1);
 }
 
@@ -84,7 +88,7 @@ fn join_that_is_too_large_for_the_log_holds_up_no_other() {
     let Request::Join(join) = &mut request else { panic!("{request:?}") };
     join.facts.volumes.insert("v".repeat((1 << 20) - 8));
     let refused = world.insist(joiner, request).expect_err("too large");
-    assert!(refused.message.contains("the change has"), "{refused}");
+    assert!(refused.message.has(ReasonCode::ChangeTooLarge), "{refused}");
     world.join_node();
 }
 

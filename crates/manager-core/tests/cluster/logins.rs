@@ -120,7 +120,7 @@ fn an_entry_that_moves_in_the_directory_leaves_no_user_behind_and_stays_disabled
     world.admin(Request::UpdateUser { user: "ldap:ann".into(), change });
     world.directory = Some(directory);
     let refusal = world.insist(Identity::Anonymous, asked("ann", "nna")).expect_err("kept out");
-    assert!(refusal.message.contains("is disabled"), "{refusal}");
+    assert!(refusal.message.as_str().contains("is disabled"), "{refusal}");
 
     world.directory = Some(|question| {
         directory(question).map(|it| Proven { subject: it.subject + ",ou=left", groups: Vec::new(), ..it })

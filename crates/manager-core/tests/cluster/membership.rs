@@ -7,6 +7,7 @@ use model::{
     cluster::ClusterSettings,
     command::{Command, Entry},
     id::MemberId,
+    message,
     node::Patience,
     request::{ErrorCode, Request, Response},
 };
@@ -15,7 +16,9 @@ use crate::world::{ONE, THREE, TWO, World, admin};
 
 fn waiting(world: &mut World) -> Vec<String> {
     match world.admin(Request::GetStatus) {
-        Response::Status(status) => status.waiting.into_iter().map(|waiting| waiting.why).collect(),
+        Response::Status(status) => {
+            status.waiting.into_iter().map(|waiting| waiting.why.to_string()).collect()
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -208,12 +211,12 @@ fn a_removal_that_would_stop_the_cluster_is_refused() {
     assert_eq!(error.code, ErrorCode::Conflict, "{error}");
     let [name, dead] =
         [leader, others[0]].map(|id| world.store(leader).member(id).expect("there").name.clone());
-    assert!(error.message.contains(&format!("only {name} can be reached")), "{error}");
+    assert!(error.message.as_str().contains(&format!("only {name} can be reached")), "{error}");
     world.insist(admin(), Request::RemoveMember(leader)).expect_err("the same");
     assert_eq!(world.leader(), Some(leader), "the lead is not handed over for nothing");
     let error =
         world.insist(admin(), Request::TransferLeader { to: Some(others[0]) }).expect_err("it is dead");
-    assert_eq!(error.message, format!("manager {dead} cannot lead now: it cannot be reached"));
+    assert_eq!(error.message, message!(TransferTargetUnreachable { name: dead }));
 }
 
 #[test]

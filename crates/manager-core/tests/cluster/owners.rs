@@ -19,14 +19,16 @@ use model::{
     route::{HttpPort, IngressPort},
     sealed::Clear,
     service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec, UpdateOrder},
-    session::AgentMessage,
-    session::{LogOptions, LogSearch},
+    session::{AgentMessage, LogOptions, LogSearch},
     share::{ShareSpec, all_teams},
+    status::ReasonCode,
     volume::DataTask,
 };
 
-use crate::volume_plans;
-use crate::world::{ONE, World, admin, spec, told};
+use crate::{
+    volume_plans,
+    world::{ONE, World, admin, spec, told},
+};
 
 /// A world that asks owners, with a user of each team.
 fn world(seed: u64) -> (World, [Identity; 2]) {
@@ -87,7 +89,7 @@ fn a_volume_outlives_its_service_and_stays_its_teams() {
     let refusal = stolen.expect_err("another team's");
     assert_eq!(refusal.code, ErrorCode::Denied);
     let keeps_the_others = "orchctl share set volume/data --with team:app=em --with team:app=mal";
-    assert!(refusal.message.contains(keeps_the_others), "{refusal}");
+    assert!(refusal.message.as_str().contains(keeps_the_others), "{refusal}");
     world.insist(ann, Request::CreateService(with_volume("db2", "mx").into())).expect("its own still");
 }
 
@@ -130,7 +132,10 @@ fn a_guest_of_a_volume_declares_no_failover() {
     (guest.failover, guest.template.container.lease) =
         (Some(Default::default()), Some(Duration::from_secs(30)));
     let refusal = world.insist(mal.clone(), Request::CreateService(guest.clone().into()));
-    assert!(refusal.as_ref().is_err_and(|it| it.message.contains("declare a failover")), "{refusal:?}");
+    assert!(
+        refusal.as_ref().is_err_and(|it| it.message.as_str().contains("declare a failover")),
+        "{refusal:?}"
+    );
 
     // Nor for what it had as a cache.
     let mut before = guest.clone();
@@ -142,7 +147,10 @@ fn a_guest_of_a_volume_declares_no_failover() {
     let expected = world.store(ONE).service_by_name("guest").expect("made").generation;
     let refusal =
         world.insist(mal, Request::UpdateService { service: "guest".into(), expected, spec: guest.into() });
-    assert!(refusal.as_ref().is_err_and(|it| it.message.contains("declare a failover")), "{refusal:?}");
+    assert!(
+        refusal.as_ref().is_err_and(|it| it.message.as_str().contains("declare a failover")),
+        "{refusal:?}"
+    );
 }
 
 #[test]
@@ -234,7 +242,10 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
     create(&ann, "db", &["back"], None).expect("its own");
     create(&ann, "web", &["front", "back"], Some("www.example.org")).expect("its own");
     let refusal = create(&mal, "guest", &["front"], Some("db")).expect_err("ann's");
-    assert!(refusal.message.contains("where \"web\" means by that name service \"db\""), "{refusal}");
+    assert!(
+        refusal.message.as_str().contains("where \"web\" means by that name service \"db\""),
+        "{refusal}"
+    );
     assert!(create(&mal, "ldap.example.org", &["front"], None).is_err_and(is_denied));
     create(&mal, "guest", &["front"], Some("cache")).expect("nobody's");
     assert!(create(&ann, "cache", &[], None).is_err_and(is_denied), "in the default network too");
@@ -281,9 +292,9 @@ fn a_guest_keeps_what_it_had_when_a_share_ends_and_gains_nothing() {
         let mount = &mut spec.template.container.mounts[0];
         (mount.read_only, mount.shared) = (false, true);
     });
-    assert!(writes.expect_err("it only read").message.contains("may not write to volume \"data\""));
+    assert!(writes.expect_err("it only read").message.as_str().contains("may not write to volume \"data\""));
     let alias = update(&mut world, |spec| spec.aliases = [("front".into(), vec!["cache".into()])].into());
-    assert!(alias.expect_err("it had none").message.contains("be called \"cache\" in network"));
+    assert!(alias.expect_err("it had none").message.as_str().contains("be called \"cache\" in network"));
 
     let gives_up = |spec: &mut ServiceSpec| {
         spec.template.container.mounts.clear();
@@ -495,7 +506,7 @@ fn hooks_and_snapshots_of_a_volume_reach_no_namesake_of_another_team() {
     world.admin(Request::RemoveService("db".into()));
     let refused =
         world.insist(ann, Request::delete(ObjectKind::Volume, "data")).expect_err("it has snapshots");
-    assert!(refused.message.contains("whose snapshots would go"), "{refused}");
+    assert!(refused.message.as_str().contains("whose snapshots would go"), "{refused}");
 }
 
 #[test]
@@ -524,7 +535,7 @@ fn a_network_without_labels_belongs_to_the_cron_in_it_before_and_during_its_runs
     let mut guest = of_team("guest", "mal");
     guest.template.container.networks = vec!["back".into()];
     let refusal = world.insist(mal, Request::CreateService(guest.into())).expect_err("the cron's");
-    assert!(refusal.message.contains("which is sync's"), "{refusal}");
+    assert!(refusal.message.as_str().contains("which is sync's"), "{refusal}");
 
     world.admin(Request::RunCron("sync".into()));
     let bob = user(&mut world, "bob", "team:sync");
@@ -595,7 +606,7 @@ fn secrets_that_the_cluster_itself_uses_are_no_teams() {
     for request in [added, Request::CreateService(reader.into()), update] {
         for who in [&ann, &operator] {
             let refusal = world.insist(who.clone(), request.clone()).expect_err("refused");
-            assert!(refusal.message.contains("opens the snapshots of all volumes"), "{refusal}");
+            assert!(refusal.message.as_str().contains("opens the snapshots of all volumes"), "{refusal}");
         }
         world.admin(request);
     }
@@ -607,7 +618,7 @@ fn secrets_that_the_cluster_itself_uses_are_no_teams() {
         spec: of_team("reader", "mx").into(),
     });
     let refusal = world.insist(operator, Request::RollbackService("reader".into())).expect_err("refused");
-    assert!(refusal.message.contains("opens the snapshots of all volumes"), "{refusal}");
+    assert!(refusal.message.as_str().contains("opens the snapshots of all volumes"), "{refusal}");
 }
 
 #[test]
@@ -650,7 +661,7 @@ fn where_alerts_go_is_for_admins_only() {
     for request in [create, Request::UpdateItem { kind, name, value, same: true, except: Vec::new() }] {
         for who in [&ann, &operator] {
             let refusal = world.insist(who.clone(), request.clone()).expect_err("refused");
-            assert!(refusal.message.contains("is the address of an alert"), "{refusal}");
+            assert!(refusal.message.as_str().contains("is the address of an alert"), "{refusal}");
         }
         world.admin(request);
     }
@@ -685,7 +696,7 @@ fn nothing_of_a_team_outlives_what_it_names() {
     world.until("a task", |world| world.store(ONE).tasks().count() == 1);
     world.insist(mal.clone(), Request::RemoveService("portal".into())).expect("removed");
     let refused = world.insist(mal.clone(), share("service/portal")).expect_err("it goes");
-    assert!(refused.message.contains("is being removed"), "{refused}");
+    assert!(refused.message.as_str().contains("is being removed"), "{refused}");
 
     let Request::SetCron(cron) = set_cron("once", "mal") else { panic!("a cron") };
     let job = ServiceSpec { name: "once".into(), ..(*cron.job).clone() };
@@ -732,7 +743,7 @@ fn a_team_leaves_no_hook_in_a_volume_that_it_gives_away() {
     user(&mut world, "eve", "team:app=em");
     spec.labels.insert("app".into(), "em".into());
     let refused = world.insist(mal, Request::put(Object::Volume(spec.into()))).expect_err("another's");
-    assert!(refused.message.contains("in which its hook or verification runs"), "{refused}");
+    assert!(refused.message.has(ReasonCode::HookOfOtherTeam), "{refused}");
 }
 
 #[test]
@@ -743,7 +754,7 @@ fn a_team_does_not_lose_its_volume_to_a_file_without_labels() {
     spec.labels.clear();
     let request = Request::put(Object::Volume(spec.into()));
     let refused = world.insist(mal, request.clone()).expect_err("in no team");
-    assert!(refused.message.contains("to no team"), "{refused}");
+    assert!(refused.message.as_str().contains("to no team"), "{refused}");
     world.admin(request);
 }
 

@@ -37,7 +37,10 @@ fn a_declaration_that_is_proposed_beside_a_policy_is_refused_if_it_comes_after_i
     world.answer(policy).expect("an answer").as_ref().expect("set");
     let refusal = world.answer(late).expect("an answer").as_ref().expect_err("refused");
     assert_eq!(refusal.code, ErrorCode::Denied);
-    assert!(refusal.message.contains("require.digest") && refusal.message.contains("ask ops"), "{refusal}");
+    assert!(
+        refusal.message.as_str().contains("require.digest") && refusal.message.as_str().contains("ask ops"),
+        "{refusal}"
+    );
     assert_eq!(world.store(ONE).services().count(), 0);
 }
 
@@ -77,7 +80,7 @@ fn what_runs_against_a_policy_is_told_and_who_only_reads_sets_none() {
         status
             .waiting
             .iter()
-            .any(|waiting| waiting.what == "service web" && waiting.why.contains("require.digest"))
+            .any(|waiting| waiting.what == "service web" && waiting.why.as_str().contains("require.digest"))
     );
     let viewer = Identity::Operator { name: "vic".into(), role: Role::Viewer };
     assert_eq!(world.insist(viewer.clone(), set()).expect_err("denied").code, ErrorCode::Denied);
@@ -126,7 +129,7 @@ fn what_a_declaration_names_of_its_nodes_is_asked_when_it_is_new_and_never_of_th
     store.apply(store.applied() + 1, &entry).outcome.expect("applied");
     let found = store.out_of_policy(&[], false);
     let rules: Vec<&str> = found[0].1.breaches.iter().map(|breach| breach.rule.as_str()).collect();
-    assert_eq!((found[0].0.as_str(), rules), ("service web", vec!["grants.binds", "certificates"]));
+    assert_eq!((&*found[0].0.name, rules), ("web", vec!["grants.binds", "certificates"]));
 }
 
 #[test]
@@ -136,9 +139,9 @@ fn status_says_that_an_admin_may_change_what_only_an_admin_could_declare() {
     let why = |world: &mut World| {
         let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
         let mut reasons = status.waiting.iter().map(|waiting| waiting.why.clone());
-        reasons.find(|why| why.contains("grants.binds")).expect("it is told")
+        reasons.find(|why| why.as_str().contains("grants.binds")).expect("it is told")
     };
-    assert!(why(&mut world).contains("unless an admin makes it"));
+    assert!(why(&mut world).as_str().contains("unless an admin makes it"));
     world.admin(set());
-    assert!(!why(&mut world).contains("admin"));
+    assert!(!why(&mut world).as_str().contains("admin"));
 }

@@ -175,7 +175,7 @@ fn a_number_is_kept_for_the_way_back_of_an_unfinished_release() {
     world.admin(Request::CreateService(takers[0].clone().into()));
     let error =
         world.insist(admin(), Request::RollbackService("web".into())).expect_err("it would not serve");
-    assert!(error.message.contains("service a by now, and port 9200 leads to 81"), "{error}");
+    assert!(error.message.as_str().contains("service a by now, and port 9200 leads to 81"), "{error}");
 }
 
 #[test]
@@ -254,9 +254,11 @@ fn a_rollback_is_refused_where_an_update_would_be() {
     let back = |world: &mut World| {
         world.insist(admin(), Request::RollbackService("web".into())).map_err(|error| error.message)
     };
-    assert!(back(&mut world).expect_err("taken").contains("port 9100 answers for service api"));
+    assert!(back(&mut world).expect_err("taken").as_str().contains("port 9100 answers for service api"));
     update(&mut world, ServiceSpec { needs: vec!["web".into()], ..spec("api", 0) });
-    assert!(back(&mut world).expect_err("a circle").contains("it would wait for itself, by api, web"));
+    assert!(
+        back(&mut world).expect_err("a circle").as_str().contains("it would wait for itself, by api, web")
+    );
     let ports = publishing("", 9100).ports;
     update(&mut world, ServiceSpec { labels, ports, needs: vec!["web".into()], ..spec("api", 0) });
     back(&mut world).expect("another service of its stack is about to go back too");
@@ -273,7 +275,7 @@ fn what_was_declared_before_goes_on_gets_images_and_is_listed() {
     store.apply(store.applied() + 1, &entry).outcome.expect("applied");
     let found = store.out_of_policy(&[], false);
     assert_eq!(
-        (found.len(), found[0].0.as_str(), found[0].1.breaches[0].rule.as_str()),
+        (found.len(), &*found[0].0.to_string(), found[0].1.breaches[0].rule.as_str()),
         (1, "service mail", "grants.ports")
     );
 
@@ -320,7 +322,7 @@ fn a_rollback_to_constraints_that_no_node_meets_any_more_is_refused() {
     world.until("its replica", |world| world.store(ONE).tasks_on_node(node).next().is_some());
     let back = Request::RollbackService("scan".into());
     let error = world.insist(admin(), back.clone()).expect_err("it would run nowhere");
-    assert!(error.message.contains("any more (node.labels.old==yes)"), "{error}");
+    assert!(error.message.as_str().contains("any more (node.labels.old==yes)"), "{error}");
     world.admin(label("old", "yes"));
     world.admin(back);
 }

@@ -10,6 +10,7 @@ use model::{
     identity::Identity,
     item::{FileMount, ItemKind, ItemSpec},
     job::JobPolicy,
+    message,
     network::NetworkSpec,
     node::Availability,
     policy::PolicySpec,
@@ -124,7 +125,13 @@ fn world() -> (World, Identity) {
     let (state, message) = (TaskState::CrashLoop, format!("exec: {PASSWORD}: executable file not found"));
     let storage =
         Some(Box::new(Storage { network: [format!("/bind/{PASSWORD}")].into(), ..Storage::default() }));
-    let observed = Observed { state, attempt: 1, message, storage, ..Observed::default() };
+    let observed = Observed {
+        state,
+        attempt: 1,
+        message: message!(LoggedError { detail: message }),
+        storage,
+        ..Observed::default()
+    };
     world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
     world.until("the task fails", |world| {
         world.store(ONE).task(task).is_some_and(|it| it.observed.state == state)
@@ -199,7 +206,12 @@ fn a_drained_node_does_not_tell_why_another_team_s_successor_has_failed() {
     let successor = |world: &World| world.store(ONE).tasks_on_node(other).next().map(|task| task.id);
     world.until("the successor is placed", |world| successor(world).is_some());
     let (task, message) = (successor(&world).expect("placed"), format!("exec: {PASSWORD}: not found"));
-    let observed = Observed { state: TaskState::Rejected, attempt: 1, message, ..Observed::default() };
+    let observed = Observed {
+        state: TaskState::Rejected,
+        attempt: 1,
+        message: message!(LoggedError { detail: message }),
+        ..Observed::default()
+    };
     world.say(other, AgentMessage::Report(vec![TaskReport { task, observed }]));
     world.until("the successor fails", |world| {
         world.store(ONE).task(task).is_some_and(|it| it.observed.state.is_terminal())

@@ -5,6 +5,7 @@ use model::{
     id::NodeId,
     identity::Identity,
     request::{ApiError, ErrorCode, ReenrolRequest, Request, Response},
+    status::ReasonCode,
 };
 
 use crate::world::{CSR, ONE, World};
@@ -58,7 +59,7 @@ fn a_key_that_was_given_up_at_a_renewal_proves_nothing_any_more() {
     renew(&mut world, node, Some("next"));
     let refused = reenrol(&mut world, node, "print").expect_err("an old key");
     assert_eq!(refused.code, ErrorCode::Denied);
-    assert!(refused.message.contains("over another key"), "{refused}");
+    assert!(refused.message.has(ReasonCode::ProofOutdated), "{refused}");
     reenrol(&mut world, node, "next").expect("its newest one");
 }
 
@@ -87,7 +88,7 @@ fn a_node_that_was_removed_is_told_to_join_with_a_fresh_token() {
     world.admin(Request::RemoveNode { node: node.to_string(), force: true });
     let refused = reenrol(&mut world, node, "print").expect_err("removed");
     assert_eq!(refused.code, ErrorCode::Unauthenticated);
-    assert!(refused.message.contains("with a fresh token"), "{refused}");
+    assert!(refused.message.as_str().contains("with a fresh token"), "{refused}");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use model::{
     id::MemberId,
     identity::{Identity, JoinRole},
     request::{ApiError, ErrorCode, Request, Response},
+    status::ReasonCode,
 };
 
 use crate::world::{CSR, World};
@@ -126,7 +127,7 @@ fn without_a_majority_of_the_others_nobody_is_admitted_again() {
     world.run_for(Duration::from_secs(6));
     let error = world.answer(handle).expect("an answer").as_ref().expect_err("refused");
     assert_eq!(error.code, ErrorCode::Unavailable);
-    assert!(error.message.contains("no majority"), "{}", error.message);
+    assert!(error.message.as_str().contains("no majority"), "{}", error.message);
     assert!(world.store(leader).member(lost).is_some());
 }
 
@@ -140,7 +141,7 @@ fn manager_that_lost_everything_takes_its_own_place_when_it_joins_again() {
     let (joiner, request) = world.join_request(JoinRole::Manager, &member.name, &member.address);
     let handle = world.ask(leader, joiner.clone(), Some(1), request.clone());
     let error = world.answer(handle).expect("an answer").as_ref().expect_err("refused");
-    assert!(error.message.contains("still answers at"), "{error}");
+    assert!(error.message.has(ReasonCode::FormerManagerAnswers), "{error}");
 
     world.crash(lost);
     let silent = world.now.mono;
@@ -176,7 +177,7 @@ fn status_names_the_command_that_helps_beside_a_dead_voter() {
     world.run_for(Duration::from_secs(5));
     let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
     let command = format!("orchctl manager rm {dead}");
-    let waiting = status.waiting.iter().filter(|waiting| waiting.why.contains(&command));
+    let waiting = status.waiting.iter().filter(|waiting| waiting.why.as_str().contains(&command));
     for waiting in waiting.clone() {
         let age = status.time.since(waiting.since);
         assert!(waiting.what == "managers" || age < Duration::from_secs(9), "{waiting:?}: {age:?}");

@@ -12,9 +12,9 @@ use model::{
     job::JobPolicy,
     network::{AddressPool, NetworkSpec},
     node::Availability,
-    obstacle::Obstacle,
     request::{Consistency, ErrorCode, NodeChange, Request, Response},
     service::{CanaryPolicy, Promotion, ReleaseNote, RestartCondition, RolloutStep, ServiceSpec},
+    status::ReasonCode,
 };
 
 use crate::world::{CSR, ONE, World, admin, spec, told};
@@ -384,7 +384,7 @@ fn network_of_a_cron_is_not_removed() {
     };
     world.admin(Request::SetCron(cron.into()));
     let refusal = world.insist(admin(), Request::RemoveNetwork("shop".into())).expect_err("it is used");
-    assert!(refusal.message.contains("cron \"sync\""), "{refusal}");
+    assert!(refusal.message.as_str().contains("cron \"sync\""), "{refusal}");
 }
 
 #[test]
@@ -487,7 +487,7 @@ fn a_deployment_changes_the_image_alone_and_a_second_one_is_told_who_is_in_the_w
     let refusal = world.insist(admin(), deploy("web:3")).expect_err("busy");
     assert_eq!(refusal.code, ErrorCode::Conflict);
     for word in ["web:2", "https://ci.example/1", "operator"] {
-        assert!(refusal.message.contains(word), "{word}: {refusal}");
+        assert!(refusal.message.as_str().contains(word), "{word}: {refusal}");
     }
     world.admin(deploy("web:2"));
     assert_eq!(
@@ -516,7 +516,7 @@ fn a_retry_of_a_deployment_that_went_stale_is_told_so_and_not_that_the_service_i
     let is_stale = |world: &mut World, id| {
         let error = world.insist_as(admin(), id, deploy("web:2")).expect_err("not deployed");
         assert_eq!(error.code, ErrorCode::Conflict, "{error}");
-        Obstacle::Changed.is_in(&error.message)
+        error.has(ReasonCode::GenerationChanged)
     };
     world.ask(ONE, admin(), Some(41), Request::ScaleServices(vec![("web".into(), 2)]));
     assert!(is_stale(&mut world, 42));
@@ -560,7 +560,7 @@ fn a_node_whose_replicas_have_no_other_place_is_drained_on_request_only() {
     };
     let refused = world.insist(admin(), drain(true)).expect_err("refused");
     assert_eq!(refused.code, ErrorCode::Conflict);
-    assert!(refused.message.contains("1 replica has no other place"), "{refused}");
+    assert!(refused.message.as_str().contains("1 replica has no other place"), "{refused}");
     assert_eq!(refused.problems[0].to_string(), "web.1: there is no other node");
     let availability = |world: &World| world.store(ONE).node(node).expect("there").spec.availability;
     assert_eq!(availability(&world), Availability::Active);
@@ -684,7 +684,7 @@ fn ages_are_told_as_of_now_although_nothing_is_logged_meanwhile() {
     world.create("web", 1);
     world.run_for(Duration::from_secs(90));
     let Response::Explanation(lines) = world.admin(Request::Explain("web".into())) else { panic!("lines") };
-    assert!(lines.iter().any(|line| line.contains("(for 9")), "{lines:?}");
+    assert!(lines.iter().any(|line| line.as_str().contains("(for 9")), "{lines:?}");
     let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
     assert!(status.time.since(status.waiting[0].since) >= Duration::from_secs(89), "{status:?}");
 }

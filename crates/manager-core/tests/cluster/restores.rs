@@ -8,6 +8,7 @@ use model::{
     id::{NodeId, TaskId},
     identity::Identity,
     request::{ErrorCode, Request, Response, Waiting},
+    status::ReasonCode,
 };
 
 use crate::{
@@ -137,7 +138,7 @@ fn user_and_node_that_were_removed_after_the_backup_stay_out() {
         assert!(restore_lines(&mut world).contains("user bob"));
         let scale = || Request::ScaleServices(vec![("app".into(), 1)]);
         let refusal = world.insist(kept.clone(), scale()).expect_err("only admins change anything");
-        assert!(refusal.message.contains("confirm-restore"), "{refusal}");
+        assert!(refusal.message.as_str().contains("confirm-restore"), "{refusal}");
         world.admin(CONFIRM);
         world.insist(kept, scale()).expect("accepted");
         assert_eq!(world.insist(removed, scale()).expect_err("revoked").code, ErrorCode::Unauthenticated);
@@ -166,7 +167,7 @@ fn credentials_that_no_node_vouches_for_need_an_explicit_decision() {
     let backup = make(&mut world);
     restore_unconfirmed(&mut world, &backup, false);
     let keep = Request::ConfirmRestore { keep_credentials: true };
-    assert!(world.insist(admin(), CONFIRM).is_err_and(|it| it.message.contains("--keep-credentials")));
+    assert!(world.insist(admin(), CONFIRM).is_err_and(|it| it.message.has(ReasonCode::CredentialsUnchecked)));
     for request in [keep.clone(), Request::RotateKey, Request::GetAudit { after: 0 }] {
         assert_eq!(world.insist(user.clone(), request).expect_err("unchecked").code, ErrorCode::Conflict);
     }

@@ -216,8 +216,8 @@ fn a_manager_without_its_data_key_issues_nothing_and_says_what_is_missing() {
         world.until("an answer", |world| world.answer(handle).is_some());
         let refused = world.answer(handle).cloned().expect("there is one").expect_err("refused");
         assert_eq!(refused.code, ErrorCode::Unavailable);
-        assert!(refused.message.contains("this manager does not have data key 1"), "{refused}");
-        assert!(refused.message.contains("orchctl secret keys"), "{refused}");
+        assert!(refused.message.as_str().contains("this manager does not have data key 1"), "{refused}");
+        assert!(refused.message.as_str().contains("orchctl secret keys"), "{refused}");
     }
     assert!(world.proofs.is_empty(), "no directory is asked");
     assert_eq!(

@@ -14,6 +14,7 @@ use model::{
     sealed::{Clear, KeyId},
     service::ServiceSpec,
     session::{AgentMessage, FileAnswer},
+    status::ReasonCode,
     time::ClusterTime,
 };
 
@@ -145,11 +146,11 @@ fn a_new_version_rolls_who_mounts_it_and_a_way_back_brings_the_old_one() {
     let told = ask(&mut world, node, second);
     assert_eq!(values(&told), ["two"]);
     let refused = world.insist(admin(), Request::RollbackService("web".into())).expect_err("nothing to undo");
-    assert!(refused.message.contains("never restores a replaced value"), "{refused}");
+    assert!(refused.message.has(ReasonCode::RollbackOnlySecret), "{refused}");
     assert_eq!(mounted(&world), [Some(2)]);
     let refused = world.insist(admin(), Request::RemoveItem { kind: ItemKind::Secret, name: "db".into() });
     let refused = refused.expect_err("it is mounted");
-    assert!(refused.message.contains("service \"web\" mounts it"), "{refused}");
+    assert!(refused.message.as_str().contains("service \"web\" mounts it"), "{refused}");
 }
 
 #[test]
@@ -171,7 +172,7 @@ fn a_template_is_filled_in_for_the_task_and_needs_its_secrets_mounted() {
     let mut spec = mounting(&[]);
     spec.template.container.configs = vec![FileMount { name: "app.conf".into(), ..FileMount::default() }];
     let refused = declare(&mut world, spec.clone()).expect_err("it does not mount the secret");
-    assert!(refused.message.contains("mount that secret too"), "{refused}");
+    assert!(refused.message.as_str().contains("mount that secret too"), "{refused}");
     spec.template.container.secrets = mounting(&["db"]).template.container.secrets;
     declare(&mut world, spec).expect("declared");
     let task = task_of(&mut world, node);
@@ -197,10 +198,10 @@ fn a_replica_that_runs_does_not_lose_a_label_that_its_template_names() {
         Request::UpdateItem { kind, name, value, same: false, except: Vec::new() }
     };
     let refused = world.insist(admin(), update("{{ node.labels.rakc }}")).expect_err("it is mistyped");
-    assert!(refused.message.contains("has no label rakc"), "{refused}");
+    assert!(refused.message.as_str().contains("has no label rakc"), "{refused}");
     let remove = |if_room| NodeChange { remove_labels: vec!["rack".into()], if_room, ..Default::default() };
     let refused = world.insist(admin(), relabel(remove(true))).expect_err("it would not start again");
-    assert!(refused.message.contains("config app.conf of service web names rack"), "{refused}");
+    assert!(refused.message.as_str().contains("config app.conf of service web names rack"), "{refused}");
     world.admin(update("in {{ node.labels.rack }}"));
     world.admin(relabel(remove(false)));
 }
@@ -334,7 +335,7 @@ fn the_last_manager_that_may_have_the_key_is_not_removed() {
     let waits = keys(&mut world).waits;
     assert!(waits.contains("has lost data key 1"), "{waits}");
     let refused = world.insist(admin(), Request::RemoveMember(TWO)).expect_err("it has the only copy");
-    assert!(refused.message.contains("has lost data key 1"), "{refused}");
+    assert!(refused.message.as_str().contains("has lost data key 1"), "{refused}");
     world.restart(TWO);
     world.until("the key is back", |world| settled(world, 1));
     world.admin(Request::RemoveMember(TWO));
@@ -451,7 +452,7 @@ fn a_way_back_does_not_lose_its_certificate() {
     world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.into() });
     let remove = || Request::RemoveItem { kind: ItemKind::Secret, name: "old-tls".into() };
     let held = world.insist(admin(), remove()).expect_err("the managers may go back");
-    assert!(held.message.contains("if its release goes back"), "{held}");
+    assert!(held.message.has(ReasonCode::CertificateKeptForRollback), "{held}");
     world.admin(Request::ScaleServices(vec![("web".into(), 0)]));
     world.until("it is done", |world| {
         world.store(ONE).service_by_name("web").is_some_and(|it| it.is_rolled_out())
@@ -459,7 +460,7 @@ fn a_way_back_does_not_lose_its_certificate() {
     world.admin(remove());
     let back =
         world.insist(admin(), Request::RollbackService("web".into())).expect_err("nobody would be served");
-    assert!(back.message.contains("secret old-tls, was removed"), "{back}");
+    assert!(back.message.as_str().contains("secret old-tls, was removed"), "{back}");
 }
 
 #[test]

@@ -7,10 +7,12 @@ use model::{
     cluster::ClusterSettings,
     id::{NodeId, TaskId},
     identity::Identity,
+    message,
     node::{Facts, NodeClass, NodeState, Patience},
     request::{NodeChange, Request, Response},
     service::{Mode, RestartCondition, ServiceSpec},
     session::{AgentMessage, LogOptions, ManagerMessage, TaskReport},
+    status::ReasonCode,
     task::{Observed, TaskState},
     time::WallTime,
 };
@@ -288,7 +290,7 @@ fn machine_with_a_copy_of_an_agents_identity_is_refused_while_the_first_one_answ
     assert_eq!(world.agents[&node].session, session, "the first one is not disturbed");
     assert_eq!(world.manager(ONE).status().applied, applied, "the log does not grow");
     let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
-    let told = |waiting: &model::request::Waiting| waiting.why.contains("a copy of its identity");
+    let told = |waiting: &model::request::Waiting| waiting.why.has(ReasonCode::IdentityCopied);
     assert!(status.waiting.iter().any(told), "{:?}", status.waiting);
     assert_eq!(starts(&world), 2);
 }
@@ -507,7 +509,8 @@ fn a_node_whose_clock_is_wrong_is_named_until_it_is_right() {
         world.say(node, AgentMessage::Heartbeat { number: 900, engine_age_ms: Some(1), clock });
         let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
         let why = status.waiting.into_iter().map(|waiting| waiting.why);
-        why.filter_map(|why| Some(why.strip_prefix("its clock is ")?[..13].to_owned())).collect::<String>()
+        why.filter_map(|why| Some(why.as_str().strip_prefix("its clock is ")?[..13].to_owned()))
+            .collect::<String>()
     };
     assert_eq!([told(5), told(3_601), told(-90), told(0)], ["", "3601 s ahead ", "90 s behind t", ""]);
 }
@@ -600,12 +603,14 @@ fn a_node_takes_no_other_nodes_name_and_fills_no_entry() {
     let facts = |world: &World, node| world.store(ONE).node(node).expect("joined").facts.clone();
     let (own, taken) = (facts(&world, node), facts(&world, other).hostname);
     world.say(node, AgentMessage::Facts(Facts { hostname: taken, ..own.clone() }));
-    world.until("it is told", |world| facts(world, node).problems.concat().contains("as another node does"));
+    world.until("it is told", |world| {
+        facts(world, node).problems.iter().any(|problem| problem.is(ReasonCode::HostnameTaken))
+    });
     assert_eq!(facts(&world, node).hostname, own.hostname);
 
     let long = "a".repeat(2 << 20);
     let task = world.store(ONE).tasks().next().expect("a task").clone();
-    let observed = Observed { message: long.clone(), attempt: 2, ..task.observed };
+    let observed = Observed { message: message!(LoggedError { detail: long }), attempt: 2, ..task.observed };
     world.say(node, AgentMessage::Report(vec![TaskReport { task: task.id, observed }]));
     world.say(node, AgentMessage::Facts(Facts { volumes: [long].into(), ..own }));
     world.run_for(Duration::from_secs(1));

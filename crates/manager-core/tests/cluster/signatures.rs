@@ -340,7 +340,7 @@ fn policy_that_is_applied_between_propose_and_apply_refuses_what_was_not_signed_
     let late = world.ask(ONE, admin(), Some(2), Request::CreateService(of(TAG).into()));
     world.until("both are answered", |world| world.answer(first).is_some() && world.answer(late).is_some());
     let refusal = world.answer(late).expect("an answer").as_ref().expect_err("refused");
-    assert!(refusal.message.contains("require.signed_by"), "{refusal}");
+    assert!(refusal.message.as_str().contains("require.signed_by"), "{refusal}");
     assert_eq!(world.store(ONE).services().count(), 0);
 }
 

@@ -192,7 +192,7 @@ fn requests_that_all_failed_are_told_only_while_they_are_recent() {
     let mut is_told_after = |failures, seconds| {
         world.say(node, AgentMessage::Seen(vec![Seen { task, requests: failures, failures, late: 0 }]));
         world.run_for(Duration::from_secs(seconds));
-        format!("{:?}", world.admin(Request::Explain("web".into()))).contains("answered none well")
+        format!("{:?}", world.admin(Request::Explain("web".into()))).contains("NoRequestAnswered")
     };
     assert_eq!([is_told_after(12, 100), is_told_after(12, 100), is_told_after(13, 1)], [true, false, true]);
 }

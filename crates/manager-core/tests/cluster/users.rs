@@ -80,9 +80,9 @@ fn whoever_forgets_the_label_of_the_team_is_told_it() {
         world.insist(ann.clone(), Request::CreateService(spec.into())).err().map(|error| error.message)
     };
     let said = refused(&mut world, None).expect("refused");
-    assert!(said.contains("the label of your team: --label app=mx"), "{said}");
+    assert!(said.as_str().contains("the label of your team: --label app=mx"), "{said}");
     let said = refused(&mut world, Some("bio")).expect("refused");
-    assert!(!said.contains("--label"), "it says whose it is: {said}");
+    assert!(!said.as_str().contains("--label"), "it says whose it is: {said}");
     assert_eq!(refused(&mut world, Some("mx")), None);
 }
 
@@ -293,10 +293,17 @@ fn what_a_probe_has_printed_is_shown_to_those_who_may_read_the_logs() {
     world.until("its task", |world| world.agents[&node].running() == 1);
     let task = *world.agents[&node].held.keys().next().expect("one");
     let message = "unhealthy: its liveness probe says: mysql: ended with 1: hunter2 is wrong".to_owned();
-    let exit = Exit { code: 137, oom: false, message: message.clone() };
+    let exit = Exit { code: 137, oom: false, message: model::legacy::translate(&message) };
     let attempts = vec![Attempt { number: 1, exit: exit.clone(), ..Attempt::default() }];
     let (state, exit) = (TaskState::CrashLoop, Some(Box::new(exit)));
-    let observed = Observed { state, attempt: 1, message, exit, attempts, ..Observed::default() };
+    let observed = Observed {
+        state,
+        attempt: 1,
+        message: model::legacy::translate(&message),
+        exit,
+        attempts,
+        ..Observed::default()
+    };
     world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
     world.until("its end", |world| world.store(ONE).task(task).is_some_and(|it| it.observed.state == state));
     for ((watch, identity), sees) in readers {
@@ -324,7 +331,8 @@ fn a_beamline_reads_no_probe_of_a_service_that_runs_nowhere() {
     world.until("its task", |world| world.agents[&node].running() == 1);
     let task = *world.agents[&node].held.keys().next().expect("one");
     let (state, message) = (TaskState::Rejected, "its health check says: hunter2".to_owned());
-    let observed = Observed { state, attempt: 1, message, ..Observed::default() };
+    let observed =
+        Observed { state, attempt: 1, message: model::legacy::translate(&message), ..Observed::default() };
     world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
     world.until("its end", |world| world.store(ONE).task(task).is_some_and(|it| it.observed.state == state));
     world.admin(scale("shop", 0));

@@ -16,7 +16,7 @@ use model::{
 
 use crate::{
     agent::Agent,
-    world::{CSR, ONE, THREE, TWO, World, admin, spec},
+    world::{CSR, ONE, THREE, TWO, World, admin, spec, text},
 };
 
 #[test]
@@ -35,7 +35,7 @@ fn changes_pause_until_all_managers_run_one_version() {
     for request in changes {
         let refusal = ask_once(&mut world, request).expect_err("paused");
         assert_eq!(refusal.code, ErrorCode::Unavailable);
-        assert!(refusal.message.contains("orchctl upgrade"), "{refusal}");
+        assert!(refusal.message.as_str().contains("orchctl upgrade"), "{refusal}");
     }
     world.admin(Request::Preview(Box::new(create.clone())));
 
@@ -148,7 +148,7 @@ fn daemons_of_0_2_cannot_join() {
         };
         join.facts.agent = "0.2.0".into();
         let refusal = world.insist(identity, Request::Join(join)).expect_err("unsupported");
-        assert!(refusal.message.contains("0.2.0 is not supported; install version"), "{refusal}");
+        assert!(refusal.message.as_str().contains("0.2.0 is not supported; install version"), "{refusal}");
     }
 }
 
@@ -168,7 +168,7 @@ fn an_agent_of_0_2_is_refused_and_its_node_says_why() {
     world.until("the refusal", |world| world.agents[&node].refused);
     world.until("the node is down", |world| world.store(ONE).nodes().all(|it| it.state == NodeState::Down));
     assert_eq!(running(&world), 1, "its container is not touched");
-    let why = control::explain(world.store(ONE), &node.to_string()).join("\n");
+    let why = text(&control::explain(world.store(ONE), &node.to_string()));
     assert!(why.contains("version 0.2.0, which the managers refuse; upgrade it: orchctl upgrade"), "{why}");
 }
 

@@ -18,7 +18,7 @@ use model::{
 use crate::{
     volume_moves::{moving, work, work_of},
     volume_plans::{restore, volume},
-    world::{ONE, World, admin, told},
+    world::{ONE, World, admin, text, told},
 };
 
 const AFTER: Duration = Duration::from_secs(30);
@@ -76,7 +76,7 @@ fn snapshot(id: &str, dump: bool, verified: Option<bool>) -> Snapshot {
 
 fn why(world: &mut World) -> String {
     match world.insist(admin(), Request::Explain("db".into())) {
-        Ok(Response::Explanation(lines)) => lines.join("\n"),
+        Ok(Response::Explanation(lines)) => text(&lines),
         other => panic!("{other:?}"),
     }
 }
@@ -181,7 +181,10 @@ fn dump_is_read_by_the_service_before_it_gets_requests() {
     world.until("it reads", |world| !world.volume_work.is_empty());
     let store = world.store(ONE);
     let task = store.tasks().find(|task| runs(task, other)).expect("it runs there");
-    assert!(control::routes::out_of_rotation(store, task).is_some_and(|why| why.contains("from a backup")));
+    assert!(
+        control::routes::out_of_rotation(store, task)
+            .is_some_and(|why| why.as_str().contains("from a backup"))
+    );
     let id = task.id;
     assert!(why(&mut world).contains("its service reads a backup"));
     let model::request::Response::Services(rows) = world.admin(Request::ListServices) else {
@@ -416,7 +419,7 @@ fn primary_waits_for_its_node_when_the_hook_fails() {
         let asked = world.ask(ONE, admin(), None, stop);
         world.until("an answer", |world| world.answer(asked).is_some());
         let refused = world.answer(asked).cloned().expect("an answer").expect_err("the end would undo it");
-        assert!(refused.message.contains("service db is stopped until volume data"), "{refused}");
+        assert!(refused.message.as_str().contains("service db is stopped until volume data"), "{refused}");
     }
     work(&mut world, "exec", false);
     world.run_for(Duration::from_secs(10));
@@ -462,7 +465,7 @@ fn node_of_a_stopped_secondary_is_neither_paused_nor_drained_until_it_has_taken_
         let asked = world.ask(ONE, admin(), None, set(availability));
         world.until("an answer", |world| world.answer(asked).is_some());
         let refused = world.answer(asked).cloned().expect("an answer").expect_err("both would be down");
-        assert!(refused.message.contains("is taking over volume data"), "{refused}");
+        assert!(refused.message.as_str().contains("is taking over volume data"), "{refused}");
     }
     work(&mut world, "fail over", true);
     runs_on(&mut world, "db", other);

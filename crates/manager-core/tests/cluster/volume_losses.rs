@@ -18,7 +18,7 @@ use model::{
 
 use crate::{
     agent::report,
-    world::{ONE, World, admin, spec, told},
+    world::{ONE, World, admin, spec, text, told},
 };
 
 #[test]
@@ -450,7 +450,7 @@ fn host(node: NodeId) -> String {
 }
 
 fn why(world: &World, name: &str) -> String {
-    control::explain(world.store(ONE), name).join("\n")
+    text(&control::explain(world.store(ONE), name))
 }
 
 /// No task is placed, and both `why` and `status`, which alerts follow, give the reason.
@@ -459,5 +459,9 @@ fn assert_waits(world: &mut World, name: &str, reason: &str) {
     let why = why(world, name);
     assert!(nodes_of(world, name).is_empty() && why.contains(reason), "{why}");
     let Ok(Response::Status(status)) = world.insist(admin(), Request::GetStatus) else { panic!("no status") };
-    assert!(status.waiting.iter().any(|waiting| waiting.why.contains(reason)), "{:?}", status.waiting);
+    assert!(
+        status.waiting.iter().any(|waiting| waiting.why.as_str().contains(reason)),
+        "{:?}",
+        status.waiting
+    );
 }

@@ -13,6 +13,7 @@ use model::{
     sealed::Clear,
     service::{Mode, ServiceSpec},
     session::AgentMessage,
+    status::ReasonCode,
     task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataTask, DataWork, MoveStep, Snapshot, VolumeMove, VolumeSpec},
 };
@@ -174,7 +175,7 @@ fn move_ends_when_the_node_of_the_volume_is_removed_and_no_other_begins() {
     world.until("it is over", |world| !moving(world).is_under_way());
     assert_eq!((&*moving(&world).problem, replicas(&world)), ("its node was removed", Mode::Replicated(1)));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("there is nothing to copy");
-    assert!(refused.message.contains("was removed; to go on from a backup"), "{refused}");
+    assert!(refused.message.as_str().contains("was removed; to go on from a backup"), "{refused}");
 }
 
 #[test]
@@ -189,13 +190,13 @@ fn old_copy_is_neither_moved_nor_backed_up_for_the_volume_of_a_removed_node() {
     world.admin(Request::RemoveNode { node: own.to_string(), force: true });
     let third = world.join_node();
     let refused = world.insist(admin(), ask(Some(third))).expect_err("the service would start with it");
-    assert!(refused.message.contains("was removed"), "{refused}");
+    assert!(refused.message.as_str().contains("was removed"), "{refused}");
     for node in [None, Some(other.to_string())] {
         let work = DataWork { task: DataTask::Backup, node, ..DataWork::default() };
         let exec = Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() });
         let refused =
             world.insist(admin(), Request::Exec { of: "data".into(), exec }).expect_err("it is old");
-        assert!(refused.message.contains("was removed"), "{refused}");
+        assert!(refused.message.as_str().contains("was removed"), "{refused}");
     }
 }
 
@@ -210,7 +211,7 @@ fn move_of_a_volume_that_two_nodes_have_says_how_to_name_its_home() {
     world.admin(Request::ScaleServices(vec![("db".into(), 0)]));
     world.run_for(std::time::Duration::from_secs(5));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("either may be meant");
-    assert!(refused.message.contains("orchctl volume set-home data NODE"), "{refused}");
+    assert!(refused.message.as_str().contains("orchctl volume set-home data NODE"), "{refused}");
 
     let mut each = (*world.store(ONE).service_by_name("db").expect("known").spec).clone();
     (each.name, each.mode, each.template.placement.max_per_node) = ("each".into(), Mode::Replicated(2), 1);
@@ -218,7 +219,10 @@ fn move_of_a_volume_that_two_nodes_have_says_how_to_name_its_home() {
     world.until("it is gone", |world| world.store(ONE).services().next().is_none());
     world.admin(Request::CreateService(each.into()));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("either may be meant").message;
-    assert!(refused.contains("service each has its own") && !refused.contains("set-home"), "{refused}");
+    assert!(
+        refused.as_str().contains("service each has its own") && !refused.as_str().contains("set-home"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -233,7 +237,7 @@ fn copies_of_replicas_take_no_schedule_and_a_restore_names_its_node() {
     let planned =
         Request::put(Object::Volume(VolumeSpec { backup, ..volume_plans::volume(&world).spec }.into()));
     let refused = world.insist(admin(), planned).expect_err("it would fail each time");
-    assert!(refused.message.contains("a schedule is for one"), "{refused}");
+    assert!(refused.message.has(ReasonCode::ScheduleForCopies), "{refused}");
 
     let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
     let exec =
@@ -242,7 +246,8 @@ fn copies_of_replicas_take_no_schedule_and_a_restore_names_its_node() {
     for (replicas, has_copies) in [(2, true), (0, true), (1, false)] {
         world.admin(Request::ScaleServices(vec![("db".into(), replicas)]));
         world.run_for(std::time::Duration::from_secs(5));
-        let asks = world.insist(admin(), restore.clone()).is_err_and(|it| it.message.contains("--to NODE"));
+        let asks =
+            world.insist(admin(), restore.clone()).is_err_and(|it| it.message.as_str().contains("--to NODE"));
         assert_eq!(asks, has_copies, "{replicas} replicas");
     }
 }
@@ -265,7 +270,7 @@ fn service_is_not_moved_away_from_its_other_volume() {
     });
     world.run_for(std::time::Duration::from_secs(30));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("one would be empty");
-    assert!(refused.message.contains("without its other volumes"), "{refused:?}");
+    assert!(refused.message.has(ReasonCode::MoveLeavesVolumes), "{refused:?}");
 
     // Stopped it may, and whatever the other node has of the second volume is not taken for it.
     let own = world.store(ONE).nodes().find(|node| node.id != other).expect("a node").clone();
@@ -342,8 +347,11 @@ fn volume_that_is_lost_on_its_way_is_missed_and_its_copy_is_not_overwritten() {
     assert!(volume_plans::volume(&world).spec.lost.is_some());
     world.admin(ask(None));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("the only copy");
-    assert!(refused.message.contains("volume data.moving"), "{refused}");
-    assert!(refused.message.contains("files/."), "a copy of the volume itself has only a link: {refused}");
+    assert!(refused.message.as_str().contains("volume data.moving"), "{refused}");
+    assert!(
+        refused.message.as_str().contains("files/."),
+        "a copy of the volume itself has only a link: {refused}"
+    );
 }
 
 #[test]
@@ -352,7 +360,7 @@ fn volume_is_not_moved_to_a_node_where_its_service_could_not_start() {
     let change = NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() };
     world.admin(Request::UpdateNode { node: other.to_string(), change });
     let refused = world.insist(admin(), ask(Some(other))).expect_err("it would stay down");
-    assert!(refused.message.starts_with("service db could not start on node"), "{refused:?}");
+    assert!(refused.message.as_str().starts_with("service db could not start on node"), "{refused:?}");
 }
 
 #[test]
@@ -368,7 +376,7 @@ fn volume_is_not_moved_to_a_node_where_its_cron_could_not_run() {
         model::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
     ));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("every run would fail");
-    assert!(refused.message.starts_with("cron dump could not run on node"), "{refused:?}");
+    assert!(refused.message.as_str().starts_with("cron dump could not run on node"), "{refused:?}");
 }
 
 #[test]
@@ -378,12 +386,12 @@ fn volume_is_neither_restored_nor_given_a_home_on_its_way() {
     let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
     settings.volume_homes.insert("data".into(), other);
     let refused = world.insist(admin(), Request::SetSettings(settings)).expect_err("its end would undo that");
-    assert!(refused.message.contains("is on its way"), "{refused}");
+    assert!(refused.message.as_str().contains("is on its way"), "{refused}");
     let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
     let exec =
         Exec { work: Work::Data(Box::new(DataWork { task, ..DataWork::default() })), ..Exec::default() };
     let refused = world.insist(admin(), Request::Exec { of: "data".into(), exec: Box::new(exec) });
-    assert!(refused.expect_err("it would be the old copy").message.contains("is on its way"));
+    assert!(refused.expect_err("it would be the old copy").message.as_str().contains("is on its way"));
 }
 
 #[test]
@@ -395,7 +403,7 @@ fn volume_is_not_moved_while_it_is_restored() {
     world.ask(ONE, admin(), Some(9_001), Request::Exec { of: "data".into(), exec: Box::new(exec) });
     world.run_for(std::time::Duration::from_secs(1));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("half of it would be copied");
-    assert!(refused.message.contains("is being restored"), "{refused:?}");
+    assert!(refused.message.as_str().contains("is being restored"), "{refused:?}");
 }
 
 fn db(world: &World, change: impl FnOnce(&mut ServiceSpec)) -> Request {
@@ -438,13 +446,13 @@ fn move_does_not_stop_a_service_that_might_not_start_again() {
         world.insist(admin(), ask(Some(other))).expect_err("refused").message
     };
     let needs = refusal(|world| drop(world.admin(db(world, |spec| spec.needs = vec!["ldap".into()]))));
-    assert!(needs.contains("it needs service ldap"), "{needs}");
+    assert!(needs.as_str().contains("it needs service ldap"), "{needs}");
     let paused_node = refusal(|world| {
         let node = world.store(ONE).tasks().find_map(|task| task.node).expect("placed").to_string();
         let change = NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() };
         world.admin(Request::UpdateNode { node, change });
     });
-    assert!(paused_node.contains("orchctl node activate"), "{paused_node}");
+    assert!(paused_node.as_str().contains("orchctl node activate"), "{paused_node}");
     let paused_release = refusal(|world| {
         world.admin(db(world, |spec| {
             spec.template.force += 1;
@@ -453,7 +461,7 @@ fn move_does_not_stop_a_service_that_might_not_start_again() {
         let step = model::service::RolloutStep::Pause;
         world.admin(Request::SteerRollout { service: "db".into(), release: None, step });
     });
-    assert!(paused_release.contains("a release of service db is paused"), "{paused_release}");
+    assert!(paused_release.as_str().contains("a release of service db is paused"), "{paused_release}");
 }
 
 #[test]
@@ -598,7 +606,7 @@ fn backup_and_restore_of_one_volume_do_not_run_together() {
         });
         world.run_for(std::time::Duration::from_secs(1));
         let refused = world.answer(later).cloned().expect("answered").expect_err("not now");
-        assert!(refused.message.starts_with("volume data is being"), "{refused:?}");
+        assert!(refused.message.as_str().starts_with("volume data is being"), "{refused:?}");
     }
 }
 

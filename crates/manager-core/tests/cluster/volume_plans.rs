@@ -9,13 +9,13 @@ use model::{
     exec::{Exec, Work},
     identity::Identity,
     item::{ItemKind, ItemSpec},
+    message,
     node::{Facts, NodeClass},
     policy::PolicySpec,
     request::{ApiError, ErrorCode, ExecEnd, NodeChange, Request, Response},
     sealed::Clear,
     service::{FailoverTo, Slot},
-    session::AgentMessage,
-    session::LogOptions,
+    session::{AgentMessage, LogOptions},
     task::TaskState,
     volume::{BackupPlan, DataTask, DataWork, Snapshot, Volume, VolumeSpec},
 };
@@ -181,7 +181,10 @@ fn new_leader_has_clients_ask_again_for_a_node_that_has_not_found_it_yet() {
     let logs = Request::Logs { of: "db".into(), options: LogOptions::default() };
     for request in [Request::Exec { of: "data".into(), exec }, logs] {
         let ApiError { code, message, .. } = refusal(request);
-        assert!(code == ErrorCode::Unavailable && message.contains("connected"), "{code:?}: {message}");
+        assert!(
+            code == ErrorCode::Unavailable && message.as_str().contains("connected"),
+            "{code:?}: {message}"
+        );
     }
 }
 
@@ -199,7 +202,7 @@ fn clients_ask_again_while_an_agent_restarts_and_are_refused_if_it_stays_away() 
         let handle = world.ask(ONE, admin(), Some(pause), Request::Exec { of: "data".into(), exec });
         world.until("an answer", |world| world.answer(handle).is_some());
         let refusal = world.answer(handle).cloned().expect("an answer").expect_err("it is away");
-        assert!(refusal.code == expected && refusal.message.contains("connected"), "{refusal:?}");
+        assert!(refusal.code == expected && refusal.message.as_str().contains("connected"), "{refusal:?}");
     }
 }
 
@@ -374,11 +377,13 @@ fn schedule_is_suspended_from_the_start_of_a_restore_by_hook_until_one_has_ended
     let volume_homes = [("data".into(), world.join_node())].into();
     let settings = world.store(ONE).cluster().expect("founded").settings.clone();
     let refused = world.insist(admin(), Request::SetSettings(ClusterSettings { volume_homes, ..settings }));
-    assert!(refused.expect_err("it would restore the old copy").message.contains("is being restored"));
+    assert!(
+        refused.expect_err("it would restore the old copy").message.as_str().contains("is being restored")
+    );
     let deploy = Request::Deploy { service: "db".into(), image: "db:2".into(), note: Box::default() };
     for stops in [deploy, Request::ScaleServices(vec![("db".into(), 0)])] {
         let refused = world.insist(admin(), stops).expect_err("a part of the dump would stay");
-        assert!(refused.message.contains("is being restored"), "{refused}");
+        assert!(refused.message.as_str().contains("is being restored"), "{refused}");
     }
     for done in [false, true] {
         assert!(volume(&world).spec.backup_suspended);
@@ -456,7 +461,7 @@ fn volume_is_neither_restored_nor_backed_up_by_its_schedule_during_a_migration()
     world.run_for(11 * MINUTE);
     assert!(world.volume_backups.is_empty());
     let refused = world.insist(admin(), restore(None)).expect_err("it would kill the migration");
-    assert!(refused.message.contains("the pre-deploy hook of service db uses it"), "{refused}");
+    assert!(refused.message.as_str().contains("the pre-deploy hook of service db uses it"), "{refused}");
 }
 
 #[test]
@@ -527,7 +532,7 @@ fn copy_whose_writer_is_held_back_after_a_restore_is_not_backed_up() {
     let (task, node) = (writer.id, writer.node.expect("placed"));
     crate::backup::bring_back_as(&mut world, &made, false);
     world.run_for(Duration::from_secs(5));
-    let message = model::task::REPLACED_BEFORE_RESTORE.into();
+    let message = message!(ReplacedBeforeRestore { volume: "data", service: "db" });
     let observed =
         model::task::Observed { state: TaskState::Preparing, attempt: 2, message, ..Default::default() };
     world.say(node, AgentMessage::Report(vec![model::session::TaskReport { task, observed }]));

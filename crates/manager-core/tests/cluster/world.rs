@@ -1,7 +1,9 @@
 //! The loop: the earliest of all deliveries and timers goes first, everything random comes from one seed.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use manager_core::{
     Action, Backup, Bootstrap, Config, Entropy, Event, Knobs, LoginAnswer, LoginQuestion, Manager, Recovered,
@@ -17,6 +19,7 @@ use model::{
     request::{ApiError, Consistency, ErrorCode, JoinRequest, Reply, Request, Response},
     service::{Mode, ServiceSpec},
     session::{AgentMessage, ManagerMessage},
+    status::Message,
     time::{Instant, Now, WallTime},
 };
 use seal::Keyring;
@@ -744,4 +747,9 @@ pub fn spec(name: &str, replicas: u32) -> ServiceSpec {
         ServiceSpec { name: name.into(), mode: Mode::Replicated(replicas), ..ServiceSpec::default() };
     spec.template.container.image = "app:1".into();
     spec
+}
+
+/// The words of an explanation, a line for each message.
+pub fn text(messages: &[Message]) -> String {
+    Vec::from_iter(messages.iter().map(Message::as_str)).join("\n")
 }

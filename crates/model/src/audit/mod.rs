@@ -237,7 +237,7 @@ pub fn reason(error: &ApiError) -> String {
     if error.problems.is_empty() {
         let mut message = error.message.clone();
         crate::hidden::hide_output(&mut message);
-        return cut(&message, MAX_TEXT);
+        return cut(message.as_str(), MAX_TEXT);
     }
     let paths: Vec<&str> = error.problems.iter().map(|problem| problem.path.as_str()).collect();
     cut(&paths.join(", "), MAX_TEXT)
@@ -261,6 +261,7 @@ mod tests {
     use crate::{
         id::{DeployTokenId, MemberId, NodeId, TaskId, TokenId, UserId},
         identity::Role,
+        message,
         validate::Problem,
     };
 
@@ -291,10 +292,19 @@ mod tests {
 
     #[test]
     fn a_reason_names_what_is_wrong_and_never_its_value() {
-        let problem = Problem { path: "env".into(), message: "PASSWORD=hunter2 is not right".into() };
+        let problem = Problem {
+            path: "env".into(),
+            message: message!(LoggedError { detail: "PASSWORD=hunter2 is not right" }),
+        };
         assert_eq!(reason(&vec![problem].into()), "env");
-        assert_eq!(reason(&ApiError::new(ErrorCode::Denied, "vic may\nread")), "vic mayread");
-        let sick = ApiError::new(ErrorCode::Conflict, "it does not run: its health check says: hunter2");
+        assert_eq!(
+            reason(&ApiError::new(ErrorCode::Denied, message!(LoggedError { detail: "vic may\nread" }))),
+            "vic mayread"
+        );
+        let sick = ApiError::new(
+            ErrorCode::Conflict,
+            message!(LoggedError { detail: "it does not run: its health check says: hunter2" }),
+        );
         assert_eq!(reason(&sick), "it does not run: its health check says: (hidden)");
     }
 

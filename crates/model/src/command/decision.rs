@@ -7,6 +7,7 @@ use crate::{
     id::{CronId, Generation, NodeId, ServiceId, TaskId, TokenId},
     job::JobState,
     service::{Rollout, Slot, TemplateVersion},
+    status::Message,
     storage::FormerHome,
     task::{Inheritance, PendingReason},
     time::ClusterTime,
@@ -76,7 +77,8 @@ pub enum Decision {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<Generation>,
         /// Why, for the history.
-        reason: String,
+        #[serde(flatten, with = "crate::status::wire::decision")]
+        reason: Message,
     },
     /// Which slots a service keeps that has more replicas than it wants: those that are not vacant, the lowest first. The others are
     /// stopped by decisions of their own.
@@ -117,7 +119,8 @@ pub enum Decision {
         /// Decided on.
         expected: Generation,
         /// Why, for the history.
-        reason: String,
+        #[serde(flatten, with = "crate::status::wire::decision")]
+        reason: Message,
     },
     /// Nobody will report on it again.
     LoseTask {
@@ -126,7 +129,8 @@ pub enum Decision {
         /// Decided on.
         expected: Generation,
         /// Why.
-        reason: String,
+        #[serde(flatten, with = "crate::status::wire::decision")]
+        reason: Message,
     },
     /// Forget an ended task.
     ReapTask {
@@ -151,7 +155,8 @@ pub enum Decision {
         /// Decided on.
         expected: Generation,
         /// Why.
-        reason: String,
+        #[serde(flatten, with = "crate::status::wire::decision")]
+        reason: Message,
         /// See [`ReleaseNote::keeps_secrets`](crate::release::ReleaseNote::keeps_secrets).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         keeps_secrets: bool,
@@ -179,7 +184,8 @@ pub enum Decision {
         /// Complete or failed.
         state: JobState,
         /// Why it failed.
-        message: String,
+        #[serde(flatten)]
+        message: Message,
     },
     /// Forget an ended job with its tasks.
     RemoveJob {

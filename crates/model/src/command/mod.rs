@@ -24,13 +24,14 @@ use crate::{
     identity::{Identity, JoinRole},
     item::{ItemKind, ItemSpec, NewVersion},
     login::{LogIn, LoginMethodSpec},
+    message,
     network::NetworkSpec,
     node::{Facts, Incarnation, NodeSpec},
-    obstacle::HAS_CHANGED,
     policy::Refusal,
     sealed::{KeyId, LoginAt, Sealed},
     service::{ImagePin, ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion},
     session::TaskReport,
+    status::Message,
     time::ClusterTime,
     volume::VolumeMove,
 };
@@ -140,7 +141,8 @@ pub enum Command {
         /// The release that it was seen for; rejected when another one has come.
         release: TemplateVersion,
         /// In words.
-        message: String,
+        #[serde(flatten)]
+        message: Message,
     },
     /// An address outside the cluster that services need can be reached again, or no longer.
     NoteExternal {
@@ -344,7 +346,8 @@ pub enum Command {
         /// The generation that the decision was made on.
         expected: Generation,
         /// In words.
-        message: String,
+        #[serde(flatten)]
+        message: Message,
     },
     /// What an agent observed, folded per task. Reports on tasks of other nodes, and of older incarnations, are ignored.
     Observe {
@@ -705,11 +708,10 @@ pub enum Answer {
 }
 
 /// Why a command was not applied. The state is unchanged.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rejection {
     /// Something of that name exists.
-    #[error("{kind} \"{name}\" exists already")]
     Exists {
         /// Such as "service".
         kind: String,
@@ -717,7 +719,6 @@ pub enum Rejection {
         name: String,
     },
     /// There is nothing of that name or id.
-    #[error("{kind} \"{name}\" does not exist")]
     Missing {
         /// Such as "service".
         kind: String,
@@ -725,7 +726,6 @@ pub enum Rejection {
         name: String,
     },
     /// It has changed since the client or the control loop looked.
-    #[error("{kind} \"{name}\" {HAS_CHANGED} {expected}, now at {actual}; read it again and retry")]
     Stale {
         /// Such as "service".
         kind: String,
@@ -737,25 +737,45 @@ pub enum Rejection {
         actual: Generation,
     },
     /// It contradicts the present state.
-    #[error("{0}")]
-    Conflict(String),
+    Conflict(#[serde(with = "crate::status::wire::text")] Message),
     /// The token does not admit it.
-    #[error("the {role} join token {id} is not accepted: {why}")]
     Token {
         /// Which.
         id: TokenId,
         /// What it was presented for.
         role: JoinRole,
         /// Unknown, used up, expired, of another role.
-        why: String,
+        #[serde(with = "crate::status::wire::text")]
+        why: Message,
     },
     /// It is not valid.
-    #[error("{0}")]
-    Invalid(String),
+    Invalid(#[serde(with = "crate::status::wire::text")] Message),
     /// Who asked for it may not, or was not welcome any more when it was applied.
-    #[error("{0}")]
-    Unwelcome(String),
+    Unwelcome(#[serde(with = "crate::status::wire::text")] Message),
     /// A policy is against it.
-    #[error("{0}")]
     Refused(Box<Refusal>),
 }
+
+impl Rejection {
+    /// The reason, with its words.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Exists { kind, name } => message!(AlreadyExists { kind, name }),
+            Self::Missing { kind, name } => message!(NotFound { kind, name }),
+            Self::Stale { kind, name, expected, actual } => {
+                message!(GenerationChanged { kind, name, expected, actual })
+            }
+            Self::Token { id, role, why } => message!(JoinTokenRefused { role, id }).because(why),
+            Self::Conflict(message) | Self::Invalid(message) | Self::Unwelcome(message) => message.clone(),
+            Self::Refused(refusal) => refusal.message(),
+        }
+    }
+}
+
+impl std::fmt::Display for Rejection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.message().fmt(f)
+    }
+}
+
+impl std::error::Error for Rejection {}

@@ -20,12 +20,13 @@ use crate::{
     container::MountSource,
     counted::{GPU, is_device, is_one_of},
     identity::Identity,
-    obstacle::CAN_GRANT,
+    message,
     placement::Attribute,
     problems::Problem,
     registry::ImageName,
     security::Security,
     service::{Mode, ServiceSpec, UpdateOrder},
+    status::Message,
 };
 
 /// Breaches that are told at once; nobody reads more, and each is kept with the request that it refused.
@@ -81,15 +82,24 @@ pub struct Breach {
     pub message: String,
     /// Whom to ask, and what an admin could do about it.
     pub ask: String,
+    /// A grant would allow it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_be_granted: bool,
 }
 
 impl Breach {
     /// As a problem of the declaration.
     pub fn problem(&self) -> Problem {
-        Problem {
-            path: self.path.clone(),
-            message: format!("{} ({}); {}", self.message, self.source(), self.ask),
-        }
+        let (rule, policy, detail, source, advice) =
+            (&self.rule, &self.policy, &self.message, self.source(), &self.ask);
+        let message = if rule.starts_with("quota.") {
+            message!(QuotaExceeded { detail, source, advice, rule, policy })
+        } else if self.can_be_granted {
+            message!(GrantRequired { detail, source, advice, rule, policy })
+        } else {
+            message!(PolicyViolated { detail, source, advice, rule, policy })
+        };
+        Problem { path: self.path.clone(), message }
     }
 
     fn source(&self) -> String {
@@ -116,6 +126,12 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// The reason, with each breach among its fields.
+    pub fn message(&self) -> Message {
+        let breaches = Vec::from_iter(self.breaches.iter().map(|breach| breach.problem().with_path()));
+        message!(RefusedByPolicy { detail: self, breaches })
+    }
+
     /// Somebody may not bring a declaration in this way.
     pub fn new(identity: &Identity, verb: Verb, new: &ServiceSpec, breaches: Vec<Breach>) -> Self {
         let kind = if new.job.is_some() { "job" } else { "service" };
@@ -257,7 +273,8 @@ impl<'a> Judge<'a> {
         let contacts = by.into_iter().chain(self.restricting.iter().copied());
         let contact = contacts.map(|policy| policy.spec.contact.as_str()).find(|contact| !contact.is_empty());
         let whom = contact.unwrap_or("an admin");
-        self.note(rule, by, path, message, format!("ask {whom}{CAN_GRANT}{advice}"));
+        self.note(rule, by, path, message, format!("ask {whom}, who can grant it: {advice}"));
+        self.breaches.last_mut().expect("a breach was just noted").can_be_granted = true;
     }
 
     pub(super) fn asks(&mut self, rule: &str, by: &Policy, path: &str, message: String) {
@@ -280,7 +297,14 @@ impl<'a> Judge<'a> {
     ) {
         if self.breaches.len() < MAX_BREACHES {
             let policy = by.map(|policy| policy.spec.name.clone()).unwrap_or_default();
-            self.breaches.push(Breach { rule: rule.to_owned(), policy, path, message, ask });
+            self.breaches.push(Breach {
+                rule: rule.to_owned(),
+                policy,
+                path,
+                message,
+                ask,
+                can_be_granted: false,
+            });
         }
     }
 

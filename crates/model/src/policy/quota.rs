@@ -151,8 +151,8 @@ mod tests {
     use crate::{
         id::Generation,
         identity::Identity,
-        obstacle::Obstacle,
         policy::{PolicySpec, Selector},
+        status::ReasonCode,
         time::ClusterTime,
     };
 
@@ -170,7 +170,10 @@ mod tests {
         let policy = Policy { spec, generation: Generation(1), by: Identity::Anonymous, set: ClusterTime(0) };
         let others = [service("mx-web", 4), service("shop", 50)];
         let found = judge(&[policy], &[(old, new)], &others.each_ref(), 3);
-        assert!(found.iter().all(|breach| Obstacle::Quota.is_in(&breach.problem().message)), "{found:?}");
+        assert!(
+            found.iter().all(|breach| breach.problem().message.is(ReasonCode::QuotaExceeded)),
+            "{found:?}"
+        );
         found.into_iter().map(|breach| format!("{}: {}", breach.rule, breach.message)).collect()
     }
 

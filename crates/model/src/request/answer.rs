@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::error::{ApiError, ErrorCode};
+use super::error::ApiError;
 use crate::{
     access::{User, Verdict, Whoami},
     acme::AcmeView,
@@ -32,6 +32,7 @@ use crate::{
     route::IngressPort,
     sealed::{Clear, KeyId},
     service::{Service, Slot},
+    status::{Message, ObjectRef},
     task::Task,
     time::ClusterTime,
     traffic::Traffic,
@@ -61,10 +62,18 @@ pub struct MemberStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Waiting {
-    /// Such as "service ispyb slot 3".
+    /// The object and its aspect in words, such as "service ispyb slot 3".
     pub what: String,
-    /// Why, in words.
-    pub why: String,
+    /// The object that waits.
+    #[serde(default)]
+    pub object: ObjectRef,
+    /// The part of the object that waits.
+    #[serde(default)]
+    pub aspect: Aspect,
+    /// Why.
+    #[serde(flatten, with = "crate::status::wire::why")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::status::wire::why::Fields"))]
+    pub why: Message,
     /// Since when.
     pub since: ClusterTime,
     /// A manager's disk or a pending restore keeps all changes from being made.
@@ -72,44 +81,50 @@ pub struct Waiting {
     pub stops_changes: bool,
 }
 
-impl Waiting {
-    /// `what` of a pending restore and of each of its differences.
-    pub const RESTORE: &str = "restore";
-    /// Begins `what` of a rollout; the name of its service follows.
-    pub const ROLLOUT_OF: &str = "rollout of ";
-    /// Stands in `why` of a node while another machine claims to be it.
-    pub const HAS_COPY: &str = "has a copy of its identity";
-    /// Stands in `why` of a service whose certificate has ended, or is not for its host.
-    pub const IS_REFUSED: &str = "clients refuse it";
-    /// What a node says of a published port that it cannot listen on, after its number.
-    pub const IS_CLOSED: &str = " cannot be opened";
-    /// Begins what is said of a replica that was given up.
-    pub const GIVEN_UP: &str = "has failed and is not restarted";
-    /// Begins `why` of a service whose removal is under way.
-    pub const IS_REMOVED: &str = "is being removed";
-    /// Stands in `why` of a primary that shares a node with its secondary.
-    pub const SAME_NODE: &str = "it is on the same node";
+/// The part of an object that waits.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Aspect {
+    /// The object as a whole.
+    #[default]
+    Object,
+    /// The rollout of a service.
+    Rollout,
+    /// A replica, by its number or, for a global service, its node.
+    Slot(String),
+    /// So many further objects, which the list leaves out.
+    More(usize),
+    /// So many further replicas of objects that the list has.
+    MoreReplicas(usize),
+}
 
-    /// Something that does not stop changes.
-    pub fn new(what: String, why: String, since: ClusterTime) -> Self {
-        Self { what, why, since, stops_changes: false }
+impl Aspect {
+    /// This aspect of an object, in words.
+    pub fn describe(&self, object: &ObjectRef) -> String {
+        match self {
+            Self::Object => object.to_string(),
+            Self::Rollout => format!("rollout of {}", object.name),
+            Self::Slot(slot) => format!("{object} slot {slot}"),
+            Self::More(count) => format!("{count} more"),
+            Self::MoreReplicas(count) => format!("{count} more replicas"),
+        }
+    }
+}
+
+impl Waiting {
+    /// The part of the cluster that a pending restore, and each of its differences, is about.
+    pub const RESTORE: &str = "restore";
+
+    /// An object that waits as a whole, without stopping changes.
+    pub fn new(object: ObjectRef, why: Message, since: ClusterTime) -> Self {
+        Self::of(object, Aspect::Object, why, since)
     }
 
-    /// The kind and the name of what it is about: `service ispyb slot 3` and `rollout of ispyb` are
-    /// about the service ispyb.
-    pub fn subject(&self) -> (&str, &str) {
-        let what = self.what.as_str();
-        if let Some(service) = what.strip_prefix(Self::ROLLOUT_OF) {
-            return ("service", service);
-        }
-        match what.split_once(' ') {
-            Some((kind @ ("service" | "job" | "cron" | "node" | "manager" | "alert" | "volume"), rest)) => {
-                (kind, rest.split_once(' ').map_or(rest, |(name, _)| name))
-            }
-            // Their number changes, and is no other problem then.
-            _ if what.ends_with(" more") => ("cluster", "others"),
-            _ => ("cluster", what),
-        }
+    /// A part of an object that waits, without stopping changes.
+    pub fn of(object: ObjectRef, aspect: Aspect, why: Message, since: ClusterTime) -> Self {
+        let what = crate::status::words(aspect.describe(&object));
+        Self { what, object, aspect, why, since, stops_changes: false }
     }
 }
 
@@ -261,6 +276,9 @@ pub struct RegistryView {
 pub struct PolicyVerdict {
     /// Such as "service web" or "cron sync".
     pub what: String,
+    /// The same as an object; of the kind `cluster` for sums of quotas.
+    #[serde(default)]
+    pub object: ObjectRef,
     /// Why.
     pub refusal: Refusal,
 }
@@ -286,8 +304,9 @@ pub struct EndpointRow {
     pub node: String,
     /// Takes new connections and requests.
     pub ready: bool,
-    /// Why it does not, in words; empty when it does.
-    pub why: String,
+    /// Why it does not; empty when it does.
+    #[serde(flatten, with = "crate::status::wire::why")]
+    pub why: Message,
     /// Its addresses in the service's networks.
     pub addresses: Vec<Ipv4Addr>,
     /// Requests that were given up because its answer had not begun in the port's `timeout`; counted
@@ -311,6 +330,9 @@ pub struct EndpointsView {
     pub ingress: Vec<(String, Option<String>)>,
     /// Nodes that are connected and have not said yet that they go by the newest routes, by name.
     pub behind: Vec<String>,
+    /// What keeps nodes from serving its ports, one message for each node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Message>,
 }
 
 /// What a change would do.
@@ -463,7 +485,7 @@ pub enum Response {
     /// To `GetTraffic`.
     Traffic(Box<Traffic>),
     /// Sentences, the most telling first.
-    Explanation(Vec<String>),
+    Explanation(#[serde(with = "crate::status::wire::texts")] Vec<Message>),
     /// What a change would do.
     Preview(Preview),
     /// The next events of a watch, in order, without a gap.
@@ -537,7 +559,7 @@ macro_rules! hold {
 hold! {
     AcmeAuthorities [] Vec<AcmeView>, Alerts [] Vec<AlertView>, Audit [*] audit::Page,
     Authority [*] AuthorityView, Bindings [] Vec<Binding>, Crons [] Vec<Cron>,
-    DeployTokens [] Vec<DeployTokenView>, Endpoints [*] EndpointsView, Explanation [] Vec<String>,
+    DeployTokens [] Vec<DeployTokenView>, Endpoints [*] EndpointsView, Explanation [] Vec<Message>,
     Freezes [] Vec<FreezeView>, Issuers [] Vec<IssuerView>, Item [*] ItemView,
     Items [] Vec<ItemView>, Joiners [] Vec<JoinerView>, Keys [] KeysView,
     LoginMethods [] Vec<LoginMethodView>, Logins [] Vec<LoginOffer>, Members [] Vec<MemberStatus>,
@@ -562,7 +584,7 @@ impl Response {
 }
 
 fn unexpected() -> ApiError {
-    ApiError::new(ErrorCode::Internal, "an unexpected answer of the cluster")
+    ApiError::internal("an unexpected answer of the cluster")
 }
 
 /// A login method as it is shown.

@@ -2,7 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{id::MemberId, problems::Problem};
+use crate::{
+    id::MemberId,
+    message,
+    problems::Problem,
+    status::{Message, ReasonCode},
+};
 
 /// How a request is refused, by what the caller can do about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -56,7 +61,8 @@ pub struct ApiError {
     /// What kind.
     pub code: ErrorCode,
     /// What is wrong and what to do.
-    pub message: String,
+    #[serde(flatten)]
+    pub message: Message,
     /// Every problem of a spec, each with its path.
     pub problems: Vec<Problem>,
     /// With [`ErrorCode::NotLeader`]: who leads.
@@ -65,8 +71,23 @@ pub struct ApiError {
 
 impl ApiError {
     /// A refusal without details.
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), problems: Vec::new(), leader: None }
+    pub fn new(code: ErrorCode, message: Message) -> Self {
+        Self { code, message, problems: Vec::new(), leader: None }
+    }
+
+    /// A defect of Orch itself.
+    pub fn internal(detail: impl std::fmt::Display) -> Self {
+        Self::new(ErrorCode::Internal, message!(InternalError { detail }))
+    }
+
+    /// A request that cannot be read, such as a parameter of the wrong form.
+    pub fn malformed(detail: impl std::fmt::Display) -> Self {
+        Self::new(ErrorCode::Invalid, message!(MalformedRequest { detail }))
+    }
+
+    /// Whether this reason is in the error or in one of its problems.
+    pub fn has(&self, code: ReasonCode) -> bool {
+        self.message.has(code) || self.problems.iter().any(|problem| problem.message.has(code))
     }
 }
 
@@ -74,8 +95,8 @@ impl From<Vec<Problem>> for ApiError {
     fn from(problems: Vec<Problem>) -> Self {
         let count = problems.len();
         let message = match &problems[..] {
-            [only] => only.to_string(),
-            _ => format!("the request has {count} problems"),
+            [only] => only.with_path(),
+            _ => message!(InvalidRequest { count }),
         };
         Self { code: ErrorCode::Invalid, message, problems, leader: None }
     }

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub use answer::{
-    AuthorityView, ClusterStatus, EndpointRow, EndpointsView, ExecPlace, FormerView, ItemVersionView,
+    Aspect, AuthorityView, ClusterStatus, EndpointRow, EndpointsView, ExecPlace, FormerView, ItemVersionView,
     ItemView, JoinerView, KeysView, LogSource, LoginMethodView, MemberStatus, NetworkView, NodeBehind,
     NodeView, PolicyVerdict, Preview, PreviewedMove, PreviewedTask, RegistrySaid, RegistryView, Reply,
     Response, ServiceRow, ServiceView, TaskNode, TaskRow, Waiting,
@@ -733,7 +733,7 @@ impl From<Rejection> for ApiError {
             Rejection::Unwelcome(_) => ErrorCode::Unauthenticated,
             Rejection::Refused(_) => ErrorCode::Denied,
         };
-        let mut error = Self::new(code, rejection.to_string());
+        let mut error = Self::new(code, rejection.message());
         if let Rejection::Refused(refusal) = rejection
             && refusal.breaches.len() > 1
         {

@@ -434,7 +434,11 @@ pub fn validate_facts(facts: &Facts) -> Vec<Problem> {
         problems.judge("facts.devices", counted_name(kind));
     }
     for (position, problem) in facts.problems.iter().enumerate() {
-        fact(&mut problems, &format!("facts.problems[{position}]"), problem);
+        fact(&mut problems, &format!("facts.problems[{position}]"), problem.as_str());
+        let is_bounded = problem.clipped(MAX_FACT).size() == problem.size();
+        problems.ensure(is_bounded, format!("facts.problems[{position}]"), || {
+            "the fields of its reason are too large".to_owned()
+        });
     }
     let texts = [
         ("os", &facts.os),

@@ -210,7 +210,7 @@ mod tests {
                 validate_certificate(&Clear::new(certificate.clone() + &key.serialize_pem()))
             };
             assert_eq!(wrong(&own), []);
-            assert!(wrong(&other)[0].message.contains("not that of its first certificate"));
+            assert!(wrong(&other)[0].message.as_str().contains("not that of its first certificate"));
         }
     }
 }

@@ -7,6 +7,7 @@
 use model::{
     request::{ApiError, ErrorCode, Reply},
     service::{RolloutState, Service, ServiceSpec},
+    status::ReasonCode,
 };
 use store::Store;
 
@@ -20,7 +21,7 @@ impl World {
             return;
         };
         // A port that another service's way back needs is not free for a rollback either.
-        if error.code != ErrorCode::Conflict || error.message.contains("is needed again if") {
+        if error.code != ErrorCode::Conflict || error.has(ReasonCode::PortKeptForRollback) {
             return;
         }
         // Of older questions not every state is kept.

@@ -8,6 +8,7 @@ use model::{
     id::{CronId, ServiceId, TaskId},
     job::{JobState, JobStatus, OnLost},
     service::{Mode, Service, Slot},
+    status::ReasonCode,
     task::TaskState,
     time::ClusterTime,
 };
@@ -193,7 +194,7 @@ fn runs(cron: &Cron) -> Option<String> {
     scheduled(cron).find_map(|run| {
         let late = run.decided.since(run.due);
         let patience = cron.spec.missed.patience();
-        let skipped = run.state == RunState::Skipped && run.message.contains("decided in time");
+        let skipped = run.state == RunState::Skipped && run.message.is(ReasonCode::CronRunLate);
         if cron.updated > run.decided {
             // Of an older declaration.
             return None;
@@ -231,8 +232,14 @@ fn decided(before: &Store, cron: &Cron) -> Option<String> {
     }
     let last = scheduled(cron).last()?;
     let passed = cron.decided.0 / MINUTE - old.decided.0 / MINUTE;
-    let told = last.message.contains("missed") || last.message.contains("in time");
+    let told = last.message.has(ReasonCode::EarlierRunsMissed) || last.message.has(ReasonCode::CronRunLate);
     let steps = scheduled(cron).filter(|run| run.due > old.decided).count() as u64;
-    (passed > steps && !told && !last.message.contains("goes on") && !last.message.contains("go on"))
+    let overlaps = [
+        ReasonCode::PreviousRunActive,
+        ReasonCode::PreviousRunsActive,
+        ReasonCode::JobOfRemovedCron,
+        ReasonCode::CronRunActive,
+    ];
+    (passed > steps && !told && !overlaps.into_iter().any(|code| last.message.has(code)))
         .then(|| format!("{passed} minutes passed to {}, and {steps} were decided", cron.decided))
 }

@@ -184,7 +184,7 @@ impl Engine {
             return refusal(EngineErrorKind::Invalid, "the engine cannot make this");
         }
         if let Some(name) = request.required_volumes.iter().find(|name| !self.volumes.contains_key(*name)) {
-            return refusal(EngineErrorKind::MountMissing, missing_message(name));
+            return refusal(EngineErrorKind::MountMissing, missing_message(name).to_string());
         }
         self.next_id += 1;
         let id = format!("c{:06x}{:04x}", self.next_id, self.rng.range(0, 0xffff));

@@ -21,6 +21,7 @@ use agent_core::{
 };
 use model::{
     id::{ClusterId, NodeId},
+    status::Message,
     task::{BoundPort, Exit, Health},
 };
 
@@ -144,7 +145,7 @@ impl Engine {
         let Some(container) = self.containers.get_mut(id) else { return };
         let Status::Running { since, .. } = container.status else { return };
         container.status = Status::Ended {
-            exit: Exit { code, oom, message: String::new() },
+            exit: Exit { code, oom, message: Message::NONE },
             ran: now.saturating_sub(since),
         };
         let waiters = std::mem::take(&mut container.stop_waiters);
@@ -215,7 +216,7 @@ impl Container {
             Status::Created => ContainerStatus::Created,
             Status::Running { since, health, .. } => ContainerStatus::Running {
                 health: if self.spec.healthcheck.is_some() { *health } else { Health::None },
-                check: String::new(),
+                check: Default::default(),
                 running_for: std::time::Duration::from_nanos(now.saturating_sub(*since)),
             },
             Status::Ended { exit, ran } => {

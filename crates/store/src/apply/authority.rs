@@ -6,6 +6,7 @@ use model::{
     sealed::Sealed,
 };
 
+use model::message;
 use planted::Bug;
 
 use crate::{requests::Outcome, write::Writer};
@@ -20,12 +21,10 @@ impl Writer<'_> {
     ) -> Outcome {
         let cluster = self.cluster_under(current)?;
         if cluster.authority.rotation().is_some() {
-            return Err(Rejection::Conflict(
-                "the authority was replaced already, and what the one before has issued counts still; first: orchctl authority finish".into(),
-            ));
+            return Err(Rejection::Conflict(message!(RotationUnfinished)));
         }
         if sealed.key != cluster.keys.active {
-            let message = format!("the data key is {} by now; ask again", cluster.keys.active);
+            let message = message!(DataKeyChanged { active: cluster.keys.active });
             return Err(Rejection::Conflict(message));
         }
         let mut former = cluster.authority.former.clone();
@@ -54,21 +53,19 @@ impl Writer<'_> {
     pub(super) fn finish_rotation(&mut self, current: &str, leave_behind: bool) -> Outcome {
         let mut cluster = self.cluster_under(current)?;
         if cluster.authority.rotation().is_none() {
-            return Err(Rejection::Conflict("no rotation of the authority is under way".into()));
+            return Err(Rejection::Conflict(message!(NoRotation)));
         }
         let managers: Vec<&str> = self.store.members_behind().map(|member| member.name.as_str()).collect();
         if !managers.is_empty() && !planted::is(Bug::ManagersLeftBehind) {
-            return Err(Rejection::Conflict(format!(
-                "{} certificates of the former authority still, and would be shut out: wait for them, or remove them (orchctl manager rm)",
-                have("manager", &managers)
-            )));
+            return Err(Rejection::Conflict(message!(ManagersOnFormerAuthority {
+                managers: have("manager", &managers)
+            })));
         }
         let nodes: Vec<&str> = self.store.nodes_behind().map(|node| node.facts.hostname.as_str()).collect();
         if !nodes.is_empty() && !leave_behind {
-            return Err(Rejection::Conflict(format!(
-                "{} certificates of the former authority still: wait for them (orchctl status says if one is down or its disk is full), or cut them off with --leave-behind",
-                have("node", &nodes)
-            )));
+            return Err(Rejection::Conflict(message!(NodesOnFormerAuthority {
+                nodes: have("node", &nodes)
+            })));
         }
         for former in &mut cluster.authority.former {
             former.trusted = false;
@@ -83,7 +80,7 @@ impl Writer<'_> {
         if cluster.authority.certificate.trim_end() == current.trim_end() {
             return Ok(cluster);
         }
-        Err(Rejection::Conflict("the authority is another one by now; look again".into()))
+        Err(Rejection::Conflict(message!(AuthorityChanged)))
     }
 }
 

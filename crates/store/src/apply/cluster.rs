@@ -14,6 +14,7 @@ use model::{
     time::ClusterTime,
 };
 
+use model::{message, status::Message};
 use planted::Bug;
 
 use super::joiner::approved;
@@ -38,7 +39,7 @@ impl Writer<'_> {
         data_key: Option<u64>,
     ) -> Outcome {
         if let Some(cluster) = &self.store.cluster {
-            return Err(Rejection::Conflict(format!("this is cluster {} already", cluster.id)));
+            return Err(Rejection::Conflict(message!(AlreadyBootstrapped { cluster: cluster.id })));
         }
         let first = MemberId(1);
         self.put_cluster(Cluster {
@@ -52,7 +53,7 @@ impl Writer<'_> {
             keys: data_key.map(|fingerprint| first_key(fingerprint, self.at)).unwrap_or_default(),
             ..Cluster::default()
         });
-        self.add_member(first, name, address, None, "the cluster was made");
+        self.add_member(first, name, address, None, message!(ClusterCreated));
         if data_key.is_some() {
             self.update_member(first, address, "", Some(FIRST_KEY))?;
         }
@@ -106,7 +107,7 @@ impl Writer<'_> {
         let mut cluster = self.next_cluster()?;
         let present = cluster.authority.sealed.as_ref().map(|sealed| sealed.key);
         if present != from || value.key != cluster.keys.active {
-            return Err(Rejection::Conflict("the authority's key is not sealed so any more".into()));
+            return Err(Rejection::Conflict(message!(AuthorityResealed)));
         }
         (cluster.authority.key, cluster.authority.sealed) = (String::new(), Some(value.clone()));
         self.put_cluster(cluster);
@@ -133,7 +134,7 @@ impl Writer<'_> {
         if let (Some(node), Some(proven)) = (&node, proven)
             && !node.is_proven_by(proven)
         {
-            let message = format!("certificate {proven} is not the newest of node {}", node.facts.hostname);
+            let message = message!(CertificateNotNewest { proven, node: node.facts.hostname });
             return Err(Rejection::Conflict(message));
         }
         self.put_cluster(cluster);
@@ -144,7 +145,7 @@ impl Writer<'_> {
                 node.key = key.cloned();
             }
             node.generation = self.generation;
-            self.node_event(&node, ObjectChange::Updated, format!("certificate {serial} was issued"));
+            self.node_event(&node, ObjectChange::Updated, message!(CertificateIssued { serial }));
             self.put_node(node);
         }
         if let Some(member) = member {
@@ -158,14 +159,14 @@ impl Writer<'_> {
             return Err(Rejection::Exists { kind: "token".into(), name: token.id.to_string() });
         }
         if token.uses_left == 0 || token.expires <= self.at {
-            return Err(Rejection::Invalid("a token without uses or time would admit nobody".into()));
+            return Err(Rejection::Invalid(message!(JoinTokenUseless)));
         }
         if self.store.tokens.len() >= MAX_TOKENS {
-            let message = format!("there are {MAX_TOKENS} join tokens, the most there may be; revoke some");
+            let message = message!(TooManyJoinTokens { max: MAX_TOKENS });
             return Err(Rejection::Conflict(message));
         }
         self.put_token(token.clone());
-        let message = format!("{} token for {} uses", token.role, token.uses_left);
+        let message = message!(JoinTokenCreated { role: token.role, uses: token.uses_left });
         self.token_event(token.id, ObjectChange::Created, message);
         Ok(Answer::Token { id: token.id, expires: token.expires })
     }
@@ -175,24 +176,23 @@ impl Writer<'_> {
             return Err(missing("token", id));
         }
         self.remove_token(id);
-        self.token_event(id, ObjectChange::Removed, "revoked");
+        self.token_event(id, ObjectChange::Removed, message!(Revoked));
         Ok(Answer::Done)
     }
 
     /// A token that admits to a role now.
     pub(super) fn usable_token(&self, id: TokenId, role: JoinRole) -> Result<Arc<Token>, Rejection> {
-        let refuse = |why: String| Rejection::Token { id, role, why };
+        let refuse = |why: Message| Rejection::Token { id, role, why };
         let token = self.store.tokens.get(&id);
-        let token =
-            token.ok_or_else(|| refuse("it is used up, unknown or was revoked; ask for a new one".into()))?;
+        let token = token.ok_or_else(|| refuse(message!(JoinTokenUnknown)))?;
         if token.role != role {
-            return Err(refuse(format!("it was made for joining as {}", token.role)));
+            return Err(refuse(message!(JoinTokenOfOtherRole { role: token.role })));
         }
         if token.expires <= self.at {
-            return Err(refuse(format!("it expired at {}; ask for a new one", token.expires)));
+            return Err(refuse(message!(JoinTokenExpired { expires: token.expires })));
         }
         if token.uses_left == 0 {
-            return Err(refuse("it is used up; ask for a new one".into()));
+            return Err(refuse(message!(JoinTokenExhausted)));
         }
         Ok(token.clone())
     }
@@ -201,7 +201,7 @@ impl Writer<'_> {
     pub(super) fn use_token(&mut self, token: &Token) {
         let uses_left = token.uses_left.saturating_sub(1);
         self.put_token(Token { uses_left, ..token.clone() });
-        self.token_event(token.id, ObjectChange::Updated, format!("used, {uses_left} uses left"));
+        self.token_event(token.id, ObjectChange::Updated, message!(JoinTokenUsed { uses_left }));
     }
 
     /// The cluster to put back when a certificate gets this serial number, which is the next one.
@@ -210,10 +210,7 @@ impl Writer<'_> {
         if cluster.last_serial.checked_add(1) == Some(serial) {
             return Ok(Cluster { last_serial: serial, ..cluster });
         }
-        Err(Rejection::Conflict(format!(
-            "certificate {serial} is not the one after {}; ask again",
-            cluster.last_serial
-        )))
+        Err(Rejection::Conflict(message!(SerialTaken { serial, last: cluster.last_serial })))
     }
 
     pub(super) fn join_member(
@@ -233,11 +230,11 @@ impl Writer<'_> {
         let cluster = self.next_serial(serial)?;
         approved(&cluster, fingerprint, name)?;
         if cluster.last_member.0.checked_add(1) != Some(id.0) {
-            let message = format!("manager {id} is not the one after {}; ask again", cluster.last_member);
+            let message = message!(ManagerIdTaken { id, last: cluster.last_member });
             return Err(Rejection::Conflict(message));
         }
         if self.store.members.len() >= MAX_MEMBERS && former.is_none() {
-            let message = format!("there are {MAX_MEMBERS} managers, the most there may be; remove some");
+            let message = message!(TooManyManagers { max: MAX_MEMBERS });
             return Err(Rejection::Conflict(message));
         }
         self.use_token(&token);
@@ -245,13 +242,13 @@ impl Writer<'_> {
         let message = match former {
             Some(former) => {
                 self.remove_member(former.id);
-                let message = format!("lost its data; it joined again as {id}");
+                let message = message!(ManagerLostData { id });
                 self.member_event(&former, ObjectChange::Removed, message);
-                format!("joined again; it was {}, which lost its data", former.id)
+                message!(ManagerRejoined { former: former.id })
             }
-            None => "joined".to_owned(),
+            None => message!(ManagerJoined),
         };
-        self.add_member(id, name, address, replaces, &message);
+        self.add_member(id, name, address, replaces, message);
         Ok(Answer::Member { id })
     }
 
@@ -265,13 +262,13 @@ impl Writer<'_> {
         let former = self.store.members.get(&old).cloned().ok_or_else(|| missing("manager", old))?;
         let cluster = self.next_serial(serial)?;
         if cluster.last_member.0.checked_add(1) != Some(id.0) {
-            let message = format!("manager {id} is not the one after {}; ask again", cluster.last_member);
+            let message = message!(ManagerIdTaken { id, last: cluster.last_member });
             return Err(Rejection::Conflict(message));
         }
         self.put_cluster(Cluster { last_member: id, ..cluster });
         self.remove_member(old);
-        self.member_event(&former, ObjectChange::Removed, format!("lost its log; it comes back as {id}"));
-        self.add_member(id, &former.name, address, Some(old), &format!("was {old}, which lost its log"));
+        self.member_event(&former, ObjectChange::Removed, message!(ManagerLostLog { id }));
+        self.add_member(id, &former.name, address, Some(old), message!(ManagerReplaced { old }));
         Ok(Answer::Member { id })
     }
 
@@ -292,7 +289,7 @@ impl Writer<'_> {
             address.clone_into(&mut member.address);
             version.clone_into(&mut member.version);
             member.generation = self.generation;
-            let message = format!("version {version} at {address}");
+            let message = message!(ManagerUpdated { version, address });
             self.member_event(&member, ObjectChange::Updated, message);
             self.put_member(member);
         }
@@ -302,10 +299,10 @@ impl Writer<'_> {
     pub(super) fn remove_member_of(&mut self, id: MemberId) -> Outcome {
         let member = self.store.members.get(&id).cloned().ok_or_else(|| missing("manager", id))?;
         if self.store.members.len() == 1 {
-            return Err(Rejection::Conflict(format!("manager {id} is the last one: it cannot be removed")));
+            return Err(Rejection::Conflict(message!(LastManager { id })));
         }
         self.remove_member(id);
-        self.member_event(&member, ObjectChange::Removed, "left; its certificate is refused from now on");
+        self.member_event(&member, ObjectChange::Removed, message!(ManagerLeft));
         Ok(Answer::Member { id })
     }
 
@@ -318,10 +315,10 @@ impl Writer<'_> {
     ) -> Outcome {
         let mut cluster = self.next_cluster()?;
         if survivor <= cluster.last_member {
-            return Err(Rejection::Conflict(format!(
-                "manager ids are never reused: {survivor} is not beyond {}",
-                cluster.last_member
-            )));
+            return Err(Rejection::Conflict(message!(ManagerIdReused {
+                survivor,
+                last: cluster.last_member
+            })));
         }
         let old: Vec<Arc<Member>> = self.store.members.values().cloned().collect();
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -329,7 +326,7 @@ impl Writer<'_> {
         let name = same.map_or_else(|| host.to_owned(), |member| member.name.clone());
         for member in &old {
             self.remove_member(member.id);
-            self.member_event(member, ObjectChange::Removed, "left behind by a recovery");
+            self.member_event(member, ObjectChange::Removed, message!(ManagerLeftBehind));
         }
         // Other managers may have gone on without the survivor, which is as old as a backup then.
         if from_backup || old.len() > 1 {
@@ -341,7 +338,7 @@ impl Writer<'_> {
             (cluster.rehearsal, cluster.alerts, cluster.deliveries) = (true, Arc::default(), Arc::default());
         }
         self.put_cluster(Cluster { last_member: survivor, ..cluster });
-        self.add_member(survivor, &name, address, None, "survived: the only manager now");
+        self.add_member(survivor, &name, address, None, message!(ManagerSurvived));
         Ok(Answer::Member { id: survivor })
     }
 
@@ -368,7 +365,7 @@ impl Writer<'_> {
         name: &str,
         address: &str,
         replaces: Option<MemberId>,
-        message: &str,
+        message: Message,
     ) {
         let member = Member {
             id,
@@ -381,7 +378,7 @@ impl Writer<'_> {
             key: None,
             certificate: 0,
         };
-        self.member_event(&member, ObjectChange::Created, format!("{message}, at {address}"));
+        self.member_event(&member, ObjectChange::Created, message!(ManagerAdded { cause: message, address }));
         self.put_member(member);
     }
 
@@ -391,7 +388,7 @@ impl Writer<'_> {
     }
 
     pub(crate) fn cluster(&self) -> Result<Arc<Cluster>, Rejection> {
-        self.store.cluster.clone().ok_or_else(|| Rejection::Conflict("there is no cluster yet".into()))
+        self.store.cluster.clone().ok_or_else(|| Rejection::Conflict(message!(NotBootstrapped)))
     }
 }
 
@@ -405,9 +402,9 @@ pub(crate) fn sealed_now(cluster: &Cluster, login: Option<&Sealed>) -> Result<()
     if login.is_none_or(|login| login.key == active) {
         return Ok(());
     }
-    Err(Rejection::Conflict(format!("the data key is {active} by now; ask again")))
+    Err(Rejection::Conflict(message!(DataKeyChanged { active })))
 }
 
 pub(super) fn not_sealed_so(at: &LoginAt) -> Rejection {
-    Rejection::Conflict(format!("the login of {at} is not sealed so any more"))
+    Rejection::Conflict(message!(LoginResealed { at }))
 }

@@ -7,7 +7,9 @@ use model::{
     cron::{Cron, CronRun, CronSpec, CronStep, MAX_BESIDE, MAX_CRONS, MAX_RUNS, Overlap, RunState},
     id::{CronId, Generation, ServiceId},
     job::{CronRunRef, JobState, JobStatus},
+    message,
     service::ServiceSpec,
+    status::Message,
     time::ClusterTime,
 };
 use planted::Bug;
@@ -44,11 +46,11 @@ impl Writer<'_> {
             Some(old) => Cron { generation, spec: spec.clone(), updated: at, decided, next, ..old },
             None => {
                 if self.store.crons.len() >= MAX_CRONS {
-                    let message = format!("there are {MAX_CRONS} crons, the most there may be; remove some");
+                    let message = message!(TooManyCrons { max: MAX_CRONS });
                     return Err(Rejection::Conflict(message));
                 }
                 if self.store.crons.contains_key(&id) {
-                    return Err(Rejection::Conflict(format!("cron id {id} is taken; ask again")));
+                    return Err(Rejection::Conflict(message!(CronIdTaken { id })));
                 }
                 let (spec, runs) = (spec.clone(), Vec::new());
                 Cron { id, generation, spec, created: at, updated: at, decided, next, runs }
@@ -80,16 +82,13 @@ impl Writer<'_> {
         let most = if cron.spec.overlap == Overlap::Allow { MAX_BESIDE } else { 1 };
         if let Some(running) = self.store.running_jobs(&cron).nth(most - 1) {
             let name = &cron.spec.name;
-            return Err(Rejection::Conflict(format!(
-                "an earlier run of cron \"{name}\" goes on: job \"{}\"",
-                running.spec.name
-            )));
+            return Err(Rejection::Conflict(message!(CronRunActive { name, job: running.spec.name })));
         }
         let due = self.at;
         let name = format!("{}-r{}", cron.spec.name, self.generation);
         let answer = self.create_run(&cron, job, name.clone(), due)?;
         cron.generation = self.generation;
-        self.remember(cron, due, Some((job, name)), RunState::Running, "asked for".into());
+        self.remember(cron, due, Some((job, name)), RunState::Running, message!(RunRequested));
         Ok(answer)
     }
 
@@ -106,10 +105,7 @@ impl Writer<'_> {
         if !planted::is(Bug::CronRunsTwice) {
             expect_generation("cron", &name, expected, cron.generation)?;
             if due <= cron.decided {
-                return conflict(format!(
-                    "cron \"{name}\": {due} was decided before, as {} was",
-                    cron.decided
-                ));
+                return conflict(message!(CronAlreadyDecided { name, due, last: cron.decided }));
             }
         }
         cron.generation = self.generation;
@@ -127,7 +123,7 @@ impl Writer<'_> {
             Ok(_) => self.remember(cron, due, Some((job, name.clone())), RunState::Running, message.clone()),
             // Tried again it would be refused again: this time is over.
             Err(refusal) => {
-                self.remember(cron, due, None, RunState::Failed, refusal.to_string());
+                self.remember(cron, due, None, RunState::Failed, refusal.message());
                 return Ok(());
             }
         }
@@ -135,7 +131,7 @@ impl Writer<'_> {
             let earlier = self.store.services.get(earlier).cloned();
             if let Some(earlier) = earlier.filter(|service| !service.removing) {
                 // One that came to its end meanwhile needs no other.
-                self.finish_job(&earlier, JobState::Failed, &format!("replaced by {name}")).ok();
+                self.finish_job(&earlier, JobState::Failed, &message!(RunReplaced { job: name })).ok();
             }
         }
         Ok(())
@@ -155,7 +151,7 @@ impl Writer<'_> {
         due: ClusterTime,
         job: Option<(ServiceId, String)>,
         state: RunState,
-        message: String,
+        message: Message,
     ) {
         cron.runs.push(CronRun { due, decided: self.at, job, state, ended: None, message });
         let mut excess = cron.runs.len().saturating_sub(MAX_RUNS);
@@ -171,7 +167,7 @@ impl Writer<'_> {
     }
 
     /// The end of a cron's job.
-    pub(super) fn note_end(&mut self, run: CronRunRef, job: ServiceId, state: JobState, message: &str) {
+    pub(super) fn note_end(&mut self, run: CronRunRef, job: ServiceId, state: JobState, message: &Message) {
         let Some(cron) = self.store.crons.get(&run.cron) else { return };
         let mut cron = (**cron).clone();
         let at = self.at;
@@ -180,7 +176,7 @@ impl Writer<'_> {
             run.state = state.into();
             run.ended = Some(at);
             if !message.is_empty() {
-                message.clone_into(&mut run.message);
+                run.message = message.clone();
             }
         }
         self.put_cron(cron);

@@ -9,6 +9,7 @@ use model::{
     },
     deployer::TokenDigest,
     identity::Identity,
+    message,
     time::ClusterTime,
 };
 
@@ -61,7 +62,5 @@ fn insert(sessions: &mut Vec<DashboardSession>, new: DashboardSession) {
 }
 
 fn unusable_token() -> Rejection {
-    Rejection::Unwelcome(
-        "the login address was used already or has expired; run orchctl dashboard again".into(),
-    )
+    Rejection::Unwelcome(message!(LoginAddressUsed))
 }

@@ -13,6 +13,7 @@ use model::{
     task::{DesiredState, Observed, PendingReason, Task, TaskState},
 };
 
+use model::{message, status::Message};
 use planted::Bug;
 
 use super::expect_generation;
@@ -71,9 +72,7 @@ impl Writer<'_> {
                 if let Some(kept) =
                     keeps.filter(|kept| !self.store.tasks.get(kept).is_some_and(|task| task.is_active()))
                 {
-                    return conflict(format!(
-                        "task {kept}, which was to be kept in place of {id}, is not active any more"
-                    ));
+                    return conflict(message!(KeptTaskGone { kept, id }));
                 }
                 self.stop_task(*id, *expected, (*service, *node), reason)
             }
@@ -110,14 +109,14 @@ impl Writer<'_> {
 impl Writer<'_> {
     fn create_task(&mut self, task: Task, alongside: Option<TaskId>) -> Decided {
         if self.store.tasks.contains_key(&task.id) {
-            return conflict(format!("task id {} is taken", task.id));
+            return conflict(message!(TaskIdTaken { task: task.id }));
         }
         let service = self.changeable(task.service)?;
         if !service.templates.contains_key(&task.template) {
-            return conflict(format!(
-                "service \"{}\" has no template {}",
-                service.spec.name, task.template.0
-            ));
+            return conflict(message!(TemplateUnknown {
+                service: service.spec.name,
+                release: task.template.0
+            }));
         }
         self.slot_exists(&service, task.slot, task.node)?;
         self.job_takes(&service, task.slot, alongside)?;
@@ -126,13 +125,10 @@ impl Writer<'_> {
             self.devices_are_free(node, &task.devices)?;
         }
         if task.slot == Slot::HOOK && task.template != service.template {
-            return conflict(format!(
-                "the hook of service \"{}\" is another release's by now",
-                service.spec.name
-            ));
+            return conflict(message!(HookSuperseded { service: service.spec.name }));
         }
         self.slot_is_free(&service, task.slot, alongside)?;
-        let message = task.pending.as_ref().map_or_else(String::new, |pending| pending.message.clone());
+        let message = task.pending.as_ref().map_or(Message::NONE, |pending| pending.message.clone());
         self.task_event(&task, message);
         self.put_task(task);
         Ok(())
@@ -148,7 +144,7 @@ impl Writer<'_> {
             Some(_) if planted::is(Bug::SlotFilledTwice) => Ok(()),
             Some(other) => {
                 let name = &service.spec.name;
-                conflict(format!("slot {slot} of service \"{name}\" is filled by task {}", other.id))
+                conflict(message!(SlotFilled { slot, name, task: other.id }))
             }
         }
     }
@@ -161,13 +157,9 @@ impl Writer<'_> {
             (Mode::Global, Slot::Node(of)) if node.is_none_or(|node| node == of) => {
                 self.known(of).map(|_| ())
             }
-            (Mode::Global, Slot::Node(of)) => {
-                conflict(format!("slot {of} of service \"{name}\" is filled on that node only"))
-            }
+            (Mode::Global, Slot::Node(of)) => conflict(message!(SlotOfOtherNode { of, name })),
             (_, Slot::HOOK) if service.rollout.as_ref().and_then(Rollout::awaited_hook).is_some() => Ok(()),
-            (Mode::Replicated(_) | Mode::Global, _) => {
-                conflict(format!("service \"{name}\" has no slot {slot}"))
-            }
+            (Mode::Replicated(_) | Mode::Global, _) => conflict(message!(SlotUnknown { name, slot })),
         }
     }
 
@@ -177,10 +169,10 @@ impl Writer<'_> {
             (NodeState::Ready, Availability::Active) => Ok(()),
             (NodeState::Ready, _) if planted::is(Bug::AvailabilityIgnored) => Ok(()),
             (NodeState::Joining | NodeState::Down, _) => {
-                conflict(format!("node \"{}\" is not ready", node.facts.hostname))
+                conflict(message!(TargetNodeNotReady { node: node.facts.hostname }))
             }
             (NodeState::Ready, Availability::Pause | Availability::Drain) => {
-                conflict(format!("node \"{}\" takes no tasks", node.facts.hostname))
+                conflict(message!(TargetNodeClosed { node: node.facts.hostname }))
             }
         }
     }
@@ -193,14 +185,14 @@ impl Writer<'_> {
         let mut others = self.store.tasks_on_node(node).filter(|task| task.may_have_container());
         match others.find_map(|task| Some((task, task.devices.iter().find(|own| devices.contains(own))?))) {
             None => Ok(()),
-            Some((task, device)) => conflict(format!("task {} has device {device}", task.id)),
+            Some((task, device)) => conflict(message!(DeviceTaken { task: task.id, device })),
         }
     }
 
     fn assign_task(&mut self, id: TaskId, expected: Generation, node: NodeId, devices: &[String]) -> Decided {
         let old = self.unplaced(id, expected)?;
         if matches!(old.slot, Slot::Node(of) if of != node) {
-            return conflict(format!("task {id} is bound to node {}", old.slot));
+            return conflict(message!(TaskBoundToNode { id, node: old.slot }));
         }
         self.node_takes_tasks(node)?;
         self.devices_are_free(node, devices)?;
@@ -210,7 +202,7 @@ impl Writer<'_> {
         task.pending = None;
         task.observed.state = TaskState::Assigned;
         task.since = self.at;
-        self.change_task(task, "");
+        self.change_task(task, Message::NONE);
         Ok(())
     }
 
@@ -230,7 +222,7 @@ impl Writer<'_> {
         id: TaskId,
         expected: Generation,
         (service, node): (Option<Generation>, Option<Generation>),
-        reason: &str,
+        reason: &Message,
     ) -> Decided {
         let old = self.task_at(id, expected)?;
         if let (Some(expected), Some(service)) = (service, self.store.services.get(&old.service)) {
@@ -255,12 +247,12 @@ impl Writer<'_> {
     fn keep_slots(&mut self, id: ServiceId, expected: Generation, vacant: &[u32]) -> Decided {
         let old = self.service_at(id, expected)?;
         if !vacant.is_sorted_by(|one, next| one < next) || vacant.first() == Some(&0) {
-            return conflict(format!("no ascending slot numbers: {vacant:?}"));
+            return conflict(message!(SlotsNotAscending { vacant: format!("{vacant:?}") }));
         }
         let service = Service { vacant: vacant.to_vec(), ..(*old).clone() };
         let kept: Vec<String> = service.slots().take(MAX_TOLD).map(|number| number.to_string()).collect();
         let more = if service.slots().nth(MAX_TOLD).is_some() { " and others" } else { "" };
-        self.finish(service, format!("scaling down keeps slots {}{more}", kept.join(", ")));
+        self.finish(service, message!(SlotsKept { slots: kept.join(", "), more }));
         Ok(())
     }
 
@@ -270,12 +262,9 @@ impl Writer<'_> {
             |task: &Arc<Task>| task.is_active() && (task.service, task.slot) == (old.service, old.slot);
         let has_next = successor != id && self.store.tasks.get(&successor).is_some_and(is_next);
         if !old.is_active() || old.node.is_none() || !has_next {
-            return conflict(format!("task {id} has no successor {successor} beside it any more"));
+            return conflict(message!(SuccessorGone { id, successor }));
         }
-        self.change_task(
-            Task { desired: DesiredState::Standby, ..(*old).clone() },
-            "stands by for a rollback",
-        );
+        self.change_task(Task { desired: DesiredState::Standby, ..(*old).clone() }, message!(Parked));
         Ok(())
     }
 
@@ -287,12 +276,12 @@ impl Writer<'_> {
     ) -> Decided {
         let old = self.task_of(id, expected)?;
         if !old.stands_by() {
-            return conflict(format!("task {id} does not stand by any more"));
+            return conflict(message!(NotStandingBy { id }));
         }
         let service = self.changeable(old.service)?;
         self.slot_exists(&service, old.slot, old.node)?;
         self.slot_is_free(&service, old.slot, alongside)?;
-        self.change_task(Task { desired: DesiredState::Running, ..(*old).clone() }, "takes requests again");
+        self.change_task(Task { desired: DesiredState::Running, ..(*old).clone() }, message!(Recalled));
         Ok(())
     }
 
@@ -303,10 +292,10 @@ impl Writer<'_> {
         Ok(found)
     }
 
-    fn lose_task(&mut self, id: TaskId, expected: Generation, reason: &str) -> Decided {
+    fn lose_task(&mut self, id: TaskId, expected: Generation, reason: &Message) -> Decided {
         let old = self.task_at(id, expected)?;
         if old.observed.state.is_terminal() {
-            return conflict(format!("task {id} has ended: {}", old.observed.state));
+            return conflict(message!(TaskEnded { id, state: old.observed.state }));
         }
         self.lose(id, reason);
         Ok(())
@@ -315,7 +304,7 @@ impl Writer<'_> {
     fn reap_task(&mut self, id: TaskId, expected: Generation) -> Decided {
         let old = self.task_at(id, expected)?;
         if !old.observed.state.is_terminal() {
-            return conflict(format!("task {id} has not ended: {}", old.observed.state));
+            return conflict(message!(TaskNotEnded { id, state: old.observed.state }));
         }
         self.remove_task(id);
         if self.store.template_uses(old.service, old.template) == 0 {
@@ -327,10 +316,11 @@ impl Writer<'_> {
     fn set_rollout(&mut self, id: ServiceId, expected: Generation, rollout: &Rollout) -> Decided {
         let old = self.service_at(id, expected)?;
         if rollout.target != old.template {
-            return conflict(format!(
-                "the newest template of service \"{}\" is {}, not {}",
-                old.spec.name, old.template.0, rollout.target.0
-            ));
+            return conflict(message!(RolloutSuperseded {
+                service: old.spec.name,
+                release: old.template.0,
+                target: rollout.target.0
+            }));
         }
         if old.rollout.as_ref() == Some(rollout) {
             return Ok(());
@@ -343,7 +333,7 @@ impl Writer<'_> {
         &mut self,
         id: ServiceId,
         expected: Generation,
-        reason: &str,
+        reason: &Message,
         keeps_secrets: bool,
     ) -> Decided {
         let old = self.service_at(id, expected)?;
@@ -366,22 +356,22 @@ impl Writer<'_> {
         let old = self.store.services.get(&id).cloned().ok_or_else(|| missing("service", id))?;
         expect_generation("service", &old.spec.name, expected, old.generation)?;
         if !old.removing {
-            return conflict(format!("nobody removed service \"{}\"", old.spec.name));
+            return conflict(message!(NotRemoving { service: old.spec.name }));
         }
         if self.store.tasks_of_service(id).next().is_some() {
-            return conflict(format!("service \"{}\" still has tasks", old.spec.name));
+            return conflict(message!(ServiceHasTasks { service: old.spec.name }));
         }
         self.remove_service(id);
-        self.service_event(&old, ObjectChange::Removed, "removed");
+        self.service_event(&old, ObjectChange::Removed, message!(Removed));
         Ok(())
     }
 
     fn drop_token(&mut self, id: TokenId) -> Decided {
         let token = self.store.tokens.get(&id).cloned().ok_or_else(|| missing("token", id))?;
         let message = match (token.uses_left, token.expires <= self.at) {
-            (0, _) => "used up",
-            (_, true) => "expired",
-            (_, false) => return conflict(format!("token {id} is still good")),
+            (0, _) => message!(JoinTokenUsedUp),
+            (_, true) => message!(JoinTokenLapsed),
+            (_, false) => return conflict(message!(JoinTokenStillValid { id })),
         };
         self.remove_token(id);
         self.token_event(id, ObjectChange::Removed, message);
@@ -398,7 +388,7 @@ impl Writer<'_> {
     fn unplaced(&self, id: TaskId, expected: Generation) -> Result<Arc<Task>, Rejection> {
         let task = self.task_at(id, expected)?;
         if task.node.is_some() || !task.is_active() {
-            let message = format!("task {id} does not wait for a node: {}", task.observed.state);
+            let message = message!(TaskNotPending { id, state: task.observed.state });
             return Err(Rejection::Conflict(message));
         }
         Ok(task)
@@ -415,19 +405,19 @@ impl Writer<'_> {
         for id in tasks {
             let Some(old) = self.store.tasks.get(id).cloned() else { continue };
             if old.is_active() && old.node.is_some() && !old.moves {
-                self.change_task(Task { moves: true, ..(*old).clone() }, "is to move to another node");
+                self.change_task(Task { moves: true, ..(*old).clone() }, message!(MoveRequested));
             }
         }
         Ok(Answer::Done)
     }
 
-    fn cancel_move(&mut self, id: TaskId, expected: Generation, reason: &str) -> Decided {
+    fn cancel_move(&mut self, id: TaskId, expected: Generation, reason: &Message) -> Decided {
         let old = self.task_at(id, expected)?;
-        self.change_task(Task { moves: false, ..(*old).clone() }, &format!("stays on its node: {reason}"));
+        self.change_task(Task { moves: false, ..(*old).clone() }, message!(MoveCancelled).because(reason));
         Ok(())
     }
 
-    pub(crate) fn change_task(&mut self, mut task: Task, message: &str) {
+    pub(crate) fn change_task(&mut self, mut task: Task, message: impl Into<Message>) {
         task.generation = self.generation;
         self.task_event(&task, message);
         self.put_task(task);
@@ -438,6 +428,6 @@ fn state_on(node: Option<NodeId>) -> TaskState {
     if node.is_some() { TaskState::Assigned } else { TaskState::Pending }
 }
 
-pub(super) fn conflict(message: String) -> Decided {
+pub(super) fn conflict(message: Message) -> Decided {
     Err(Rejection::Conflict(message))
 }

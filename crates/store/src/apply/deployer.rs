@@ -7,6 +7,7 @@ use model::{
     deployer::{DeployToken, DeployTokenSpec, MAX_DEPLOY_TOKENS, TokenDigest},
     id::DeployTokenId,
     identity::Identity,
+    message,
     time::ClusterTime,
 };
 
@@ -26,15 +27,13 @@ impl Writer<'_> {
             return Err(Rejection::Exists { kind: "deploy token".into(), name: spec.name.clone() });
         }
         if expires <= self.at {
-            return Err(Rejection::Invalid("a token without time would let nobody in".into()));
+            return Err(Rejection::Invalid(message!(DeployTokenUseless)));
         }
         let oldest = tokens.iter().filter(|token| token.expires <= self.at).min_by_key(|token| token.expires);
         if tokens.len() >= MAX_DEPLOY_TOKENS {
             // One that has ended is kept for people to see why their pipeline fails, not for its own sake.
             let oldest = oldest.map(|token| token.id).ok_or_else(|| {
-                let message = format!(
-                    "there are {MAX_DEPLOY_TOKENS} deploy tokens, the most there may be; remove some"
-                );
+                let message = message!(TooManyDeployTokens { max: MAX_DEPLOY_TOKENS });
                 Rejection::Conflict(message)
             })?;
             tokens.retain(|token| token.id != oldest);

@@ -10,12 +10,14 @@ use model::{
     command::{Answer, Rejection},
     container::ContainerSpec,
     cron::{Cron, CronSpec},
-    event::{EventKind, ObjectChange, ServiceChange},
+    event::{EventKind, ObjectChange},
     item::{Item, ItemKind, ItemSpec, ItemVersion, MAX_ALL_VALUES, MAX_ITEMS, MAX_VERSIONS, NewVersion},
+    message,
     route::IngressPort,
     sealed::{DataKeys, KeyId, KeyRecord, Sealed},
     service::{ReleaseNote, RolloutState, Service, ServiceSpec},
     share::Resource,
+    status::Message,
 };
 
 use super::release::left_behind;
@@ -27,18 +29,14 @@ impl Store {
     ///
     /// # Errors
     /// Which limit is reached, in words.
-    pub fn room_for_value(&self, kind: ItemKind, name: &str, size: u32) -> Result<(), String> {
+    pub fn room_for_value(&self, kind: ItemKind, name: &str, size: u32) -> Result<(), Message> {
         if self.items.len() >= MAX_ITEMS && self.item(kind, name).is_none() {
-            return Err(format!(
-                "there are {MAX_ITEMS} secrets and configs, the most there may be; remove some"
-            ));
+            return Err(message!(TooManyItems { max: MAX_ITEMS }));
         }
         let versions = self.items.values().flat_map(|item| &item.versions);
         let all: usize = versions.map(|version| version.size as usize).sum();
         if all + size as usize > MAX_ALL_VALUES {
-            return Err(format!(
-                "all values of secrets and configs have {all} bytes, and {MAX_ALL_VALUES} is the most; remove some"
-            ));
+            return Err(message!(ItemsTooLarge { all, max: MAX_ALL_VALUES }));
         }
         Ok(())
     }
@@ -59,7 +57,7 @@ impl Writer<'_> {
             created: self.at,
             updated: self.at,
         });
-        self.item_event(kind, name, ObjectChange::Created, "created");
+        self.item_event(kind, name, ObjectChange::Created, message!(Created));
         Ok(Answer::Item { version: 1, services: Vec::new() })
     }
 
@@ -82,23 +80,23 @@ impl Writer<'_> {
         item.generation = self.generation;
         item.updated = self.at;
         self.put_item(item);
-        let what = format!("{kind} {name} {old} -> {}", version.number);
+        let what = message!(ItemVersionChanged { kind, name, old, version: version.number });
         let services = self.roll_services(kind, name, version.number, &what, except, skipping);
         self.roll_crons(kind, name, version.number);
         self.trim_item(kind, name);
-        self.item_event(kind, name, ObjectChange::Updated, format!("version {}", version.number));
+        self.item_event(kind, name, ObjectChange::Updated, message!(ItemUpdated { version: version.number }));
         Ok(Answer::Item { version: version.number, services })
     }
 
     pub(crate) fn remove_item_of(&mut self, kind: ItemKind, name: &str) -> Outcome {
         let item = self.item(kind, name)?;
         if let Some(user) = self.store.item_users(kind, name).next() {
-            return Err(Rejection::Conflict(format!("{kind} \"{name}\" cannot be removed: {user}")));
+            return Err(Rejection::Conflict(message!(ItemInUse { kind, name, why: user })));
         }
         let version = item.newest().number;
         self.remove_item(kind, name);
         self.unshare(&Resource::new(kind, name));
-        self.item_event(kind, name, ObjectChange::Removed, "removed");
+        self.item_event(kind, name, ObjectChange::Removed, message!(Removed));
         Ok(Answer::Item { version, services: Vec::new() })
     }
 
@@ -115,21 +113,18 @@ impl Writer<'_> {
             let number = mount.version.unwrap_or_default();
             let held = old.is_some_and(|old| mounts(old.containers(), kind, name).contains(&number));
             if number != item.newest().number && !held {
-                return Err(Rejection::Conflict(format!(
-                    "{kind} \"{name}\" has come to version {} meanwhile; ask again",
-                    item.newest().number
-                )));
+                return Err(Rejection::Conflict(message!(ItemChanged {
+                    kind,
+                    name,
+                    newest: item.newest().number
+                })));
             }
             let Some(version) = item.version(number) else {
-                return Err(Rejection::Conflict(format!(
-                    "{kind} \"{name}\" has no version {number} any more"
-                )));
+                return Err(Rejection::Conflict(message!(ItemVersionGone { kind, name, number })));
             };
             let named = |secret: &&String| container.mounts_item(ItemKind::Secret, secret).next().is_none();
             if let Some(secret) = version.names.iter().find(named) {
-                return Err(Rejection::Invalid(format!(
-                    "config \"{name}\" has the value of secret \"{secret}\" in it: mount that secret too"
-                )));
+                return Err(Rejection::Invalid(message!(ConfigNeedsSecret { name, secret })));
             }
         }
         Ok(())
@@ -164,7 +159,7 @@ impl Writer<'_> {
         kind: ItemKind,
         name: &str,
         number: u64,
-        what: &str,
+        what: &Message,
         except: &[String],
         skipping: &[String],
     ) -> Vec<String> {
@@ -176,15 +171,14 @@ impl Writer<'_> {
         let services: Vec<Arc<Service>> = self.store.services.values().filter(mounts).cloned().collect();
         for old in &services {
             let skips_unfinished = skipping.contains(&old.spec.name);
-            let note = ReleaseNote { job: what.to_owned(), skips_unfinished, ..ReleaseNote::default() };
+            let note = ReleaseNote { job: what.to_string(), skips_unfinished, ..ReleaseNote::default() };
             let mut service = (**old).clone();
             service.spec = old.spec.with_version(kind, name, number).into();
             service.updated = self.at;
             service.previous = left_behind(old, &note);
             self.supersede(&mut service);
-            self.begin_rollout(&mut service, RolloutState::Updating, &note, None, "");
-            let message =
-                ServiceChange::Updated.message(&format!("to template {}: {what}", service.template.0));
+            self.begin_rollout(&mut service, RolloutState::Updating, &note, None, &Message::NONE);
+            let message = message!(UpdatedTemplate { release: service.template.0 }).because(what);
             self.rollout_event(&service, message.clone());
             self.finish(service, message);
         }
@@ -211,23 +205,20 @@ impl Writer<'_> {
         version: &NewVersion,
     ) -> Result<Arc<ItemVersion>, Rejection> {
         if newest.checked_add(1) != Some(version.number) {
-            let message = format!("{kind} \"{name}\" has come to version {newest} meanwhile; ask again");
+            let message = message!(ItemChanged { kind, name, newest });
             return Err(Rejection::Conflict(message));
         }
         let keys = self.keys()?;
         if keys.active == KeyId(0) {
-            return Err(Rejection::Conflict("there is no data key yet; ask again".into()));
+            return Err(Rejection::Conflict(message!(NoDataKey)));
         }
         if version.value.key != keys.active {
-            let message = format!("the data key is {} by now; ask again", keys.active);
+            let message = message!(DataKeyChanged { active: keys.active });
             return Err(Rejection::Conflict(message));
         }
         let held = self.store.item_versions_held(kind, name);
         if held.len() >= MAX_VERSIONS {
-            return Err(Rejection::Conflict(format!(
-                "{kind} \"{name}\" has {MAX_VERSIONS} versions that kept releases would bring back, the most there may be; let the \
-                 services that mount it keep fewer releases (--update-history)"
-            )));
+            return Err(Rejection::Conflict(message!(TooManyItemVersions { kind, name, max: MAX_VERSIONS })));
         }
         let NewVersion { number, value, size, names } = version.clone();
         Ok(Arc::new(ItemVersion { number, value, size, names, by: self.actor.clone(), at: self.at }))
@@ -242,7 +233,7 @@ impl Writer<'_> {
         let mut keys = self.keys()?;
         let last = keys.known.last().map(|record| record.id).max(Some(keys.active)).unwrap_or_default();
         if id <= last {
-            return Err(Rejection::Conflict(format!("data key {id} is not beyond {last}; ask again")));
+            return Err(Rejection::Conflict(message!(DataKeyIdTaken { id, last })));
         }
         // One that not every manager came to have before its maker was lost sealed nothing.
         let active = keys.active;
@@ -254,12 +245,12 @@ impl Writer<'_> {
     pub(super) fn use_key(&mut self, id: KeyId) -> Outcome {
         let mut keys = self.keys()?;
         if keys.next().is_none_or(|next| next.id != id) {
-            return Err(Rejection::Conflict(format!("data key {id} is not the next one")));
+            return Err(Rejection::Conflict(message!(DataKeyNotNext { id })));
         }
         let lacks = self.store.members.values().find(|member| member.key.is_none_or(|held| held < id));
         if let Some(member) = lacks {
             let name = &member.name;
-            return Err(Rejection::Conflict(format!("manager \"{name}\" does not have data key {id} yet")));
+            return Err(Rejection::Conflict(message!(ManagerLacksDataKey { name, id })));
         }
         keys.active = id;
         self.put_keys(keys)
@@ -278,7 +269,7 @@ impl Writer<'_> {
         let version = item.versions.iter_mut().find(|version| version.number == number);
         let version = version.filter(|version| version.value.key == from && value.key == active);
         let Some(version) = version else {
-            return Err(Rejection::Conflict(format!("{kind} \"{name}\" is not sealed so any more")));
+            return Err(Rejection::Conflict(message!(ItemResealed { kind, name })));
         };
         *version = Arc::new(ItemVersion { value: value.clone(), ..(**version).clone() });
         self.put_item(item);
@@ -288,7 +279,7 @@ impl Writer<'_> {
     pub(super) fn drop_key(&mut self, id: KeyId) -> Outcome {
         let mut keys = self.keys()?;
         if id >= keys.active || self.store.sealed_with(id) > 0 {
-            return Err(Rejection::Conflict(format!("data key {id} is needed")));
+            return Err(Rejection::Conflict(message!(DataKeyInUse { id })));
         }
         keys.known.retain(|record| record.id != id);
         self.put_keys(keys)
@@ -303,7 +294,7 @@ impl Writer<'_> {
         Ok(Answer::Done)
     }
 
-    fn item_event(&mut self, kind: ItemKind, name: &str, change: ObjectChange, message: impl Into<String>) {
+    fn item_event(&mut self, kind: ItemKind, name: &str, change: ObjectChange, message: impl Into<Message>) {
         self.event(EventKind::Item { kind, name: name.to_owned(), change }, message);
     }
 }

@@ -6,7 +6,9 @@
 use model::{
     id::{Generation, ServiceId, TaskId},
     job::{JobState, JobStatus},
+    message,
     service::{Mode, Service, Slot},
+    status::Message,
     task::TaskState,
 };
 use planted::Bug;
@@ -23,19 +25,19 @@ impl Writer<'_> {
         let (Some(policy), Some(status)) = (&service.spec.job, &service.job) else { return Ok(()) };
         let name = &service.spec.name;
         if status.is_over() {
-            return conflict(format!("job \"{name}\" is over: {}", status.state));
+            return conflict(message!(JobIsOver { name, state: status.state }));
         }
         if alongside.is_some() {
-            return conflict(format!("a slot of job \"{name}\" runs once at a time"));
+            return conflict(message!(JobSlotActive { name }));
         }
         let mut tasks = self.store.tasks_of_slot(service.id, slot);
         let done = tasks.any(|task| task.observed.state == TaskState::Completed);
         if done && !planted::is(Bug::CompletedRunsAgain) {
-            return conflict(format!("slot {slot} of job \"{name}\" has completed"));
+            return conflict(message!(JobSlotComplete { slot, name }));
         }
         let active = self.store.tasks_of_service(service.id).filter(|task| task.is_active()).count();
         if !policy.has_room(active) && !planted::is(Bug::ConcurrencyIgnored) {
-            return conflict(format!("{active} slots of job \"{name}\" run, which is all that may"));
+            return conflict(message!(JobConcurrencyReached { active, name }));
         }
         Ok(())
     }
@@ -45,30 +47,27 @@ impl Writer<'_> {
         id: ServiceId,
         expected: Generation,
         state: JobState,
-        message: &str,
+        message: &Message,
     ) -> Decided {
         let old = self.service_at(id, expected)?;
         self.finish_job(&old, state, message)
     }
 
     /// The end of a job, in its own record and in that of its cron.
-    pub(super) fn finish_job(&mut self, old: &Service, state: JobState, message: &str) -> Decided {
+    pub(super) fn finish_job(&mut self, old: &Service, state: JobState, message: &Message) -> Decided {
         let name = &old.spec.name;
-        let Some(status) = &old.job else { return conflict(format!("service \"{name}\" is no job")) };
+        let Some(status) = &old.job else { return conflict(message!(NotAJob { name })) };
         if status.is_over() || state == JobState::Running {
-            return conflict(format!("job \"{name}\" is over: {}", status.state));
+            return conflict(message!(JobIsOver { name, state: status.state }));
         }
         if state == JobState::Complete && !self.has_completed(old) {
-            return conflict(format!("job \"{name}\" has not completed"));
+            return conflict(message!(JobIncomplete { name }));
         }
-        let status = JobStatus { state, ended: Some(self.at), message: message.to_owned(), ..status.clone() };
+        let status = JobStatus { state, ended: Some(self.at), message: message.clone(), ..status.clone() };
         let cron = status.cron;
         self.finish(
             Service { job: Some(status), ..old.clone() },
-            match message {
-                "" => format!("job {state}"),
-                why => format!("job {state}: {why}"),
-            },
+            message!(JobEnded { state }).because(message),
         );
         if let Some(run) = cron {
             self.note_end(run, old.id, state, message);
@@ -89,7 +88,7 @@ impl Writer<'_> {
         let old = self.store.services.get(&id).cloned().ok_or_else(|| missing("service", id))?;
         expect_generation("service", &old.spec.name, expected, old.generation)?;
         if !old.job.as_ref().is_some_and(JobStatus::is_over) {
-            return conflict(format!("\"{}\" is no job that is over", old.spec.name));
+            return conflict(message!(JobNotOver { name: old.spec.name }));
         }
         self.remove_service_of(id).map(|_| ())
     }
@@ -99,7 +98,7 @@ impl Writer<'_> {
         let running = service.job.as_ref().filter(|status| !status.is_over() && !service.removing);
         let Some(status) = running else { return };
         if let Some(run) = status.cron {
-            self.note_end(run, service.id, JobState::Failed, "removed while it ran");
+            self.note_end(run, service.id, JobState::Failed, &message!(RunRemoved));
         }
     }
 }

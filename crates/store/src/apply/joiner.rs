@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::{
     cluster::{Cluster, Judgement},
     command::{Answer, Rejection},
+    message,
 };
 
 use crate::{requests::Outcome, write::Writer};
@@ -33,6 +34,6 @@ pub(super) fn approved(cluster: &Cluster, fingerprint: &str, name: &str) -> Resu
     if !cluster.settings.approve_managers || cluster.judged.iter().any(approved) {
         return Ok(());
     }
-    let message = format!("manager \"{name}\" was not approved: orchctl manager approve {name}");
+    let message = message!(ManagerNotApproved { name });
     Err(Rejection::Conflict(message))
 }

@@ -12,6 +12,7 @@ use model::{
     command::{Answer, Rejection},
     id::UserId,
     login::{LogIn, LoginMethod, LoginMethodSpec, MAX_METHODS},
+    message,
     sealed::{KeyId, LoginAt, Sealed},
     time::ClusterTime,
 };
@@ -24,8 +25,8 @@ impl Writer<'_> {
     pub(super) fn set_login_method(&mut self, spec: &LoginMethodSpec, password: Option<&Sealed>) -> Outcome {
         let mut cluster = self.next_cluster()?;
         if spec.account().is_some() != password.is_some() {
-            let message = "the account that searches a directory has a password, and nobody else has one";
-            return Err(Rejection::Invalid(message.into()));
+            let message = message!(LoginPasswordMismatch);
+            return Err(Rejection::Invalid(message));
         }
         let former = self.store.login_method(&spec.name);
         let kept = former.is_some_and(|former| former.password.as_ref() == password);
@@ -41,8 +42,7 @@ impl Writer<'_> {
         methods.retain(|known| known.spec.name != spec.name);
         methods.push(LoginMethod { spec, password, by, set: self.at });
         if methods.len() > MAX_METHODS {
-            let message =
-                format!("there are {MAX_METHODS} login methods, the most there may be; remove some");
+            let message = message!(TooManyLoginMethods { max: MAX_METHODS });
             return Err(Rejection::Conflict(message));
         }
         methods.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
@@ -93,9 +93,7 @@ impl Writer<'_> {
         let method = self.store.login_method(&proven.method).filter(is_same);
         let method = method.ok_or_else(|| {
             let name = &proven.method;
-            Rejection::Conflict(format!(
-                "login method \"{name}\" was declared anew or removed just now: log in again"
-            ))
+            Rejection::Conflict(message!(LoginMethodChanged { name }))
         })?;
         let (at, life) = (self.at, method.spec.life);
         let is_over =
@@ -114,7 +112,7 @@ impl Writer<'_> {
         let id = match users.iter_mut().filter(|user| is_it(user)).max_by_key(|user| user.disabled) {
             Some(user) if user.disabled => {
                 return Err(self.store.known_user(user.id, &user.spec.name).err().unwrap_or_else(|| {
-                    Rejection::Unwelcome(format!("user {} is disabled", user.spec.name))
+                    Rejection::Unwelcome(message!(LoginOfDisabledUser { user: user.spec.name }))
                 }));
             }
             Some(user) => {
@@ -139,7 +137,7 @@ impl Writer<'_> {
 
     fn has_room(&self, users: &[User], proven: &LogIn) -> Result<(), Rejection> {
         if users.len() >= MAX_USERS {
-            let message = format!("there are {MAX_USERS} users, the most there may be; remove some");
+            let message = message!(TooManyUsers { max: MAX_USERS });
             return Err(Rejection::Conflict(message));
         }
         if users.iter().any(|user| user.id == proven.id) {
@@ -147,12 +145,10 @@ impl Writer<'_> {
         }
         match users.iter().find(|user| user.spec.name == proven.name) {
             None => Ok(()),
-            Some(user) => Err(Rejection::Conflict(format!(
-                "user {} is somebody else ({}); an admin ends that one: orchctl user rm {}",
-                proven.name,
-                user.origin.as_ref().map_or("made by an admin", |origin| &*origin.subject),
-                proven.name
-            ))),
+            Some(user) => Err(Rejection::Conflict(message!(UserNameTaken {
+                user: proven.name,
+                origin: user.origin.as_ref().map_or("made by an admin", |origin| &*origin.subject)
+            }))),
         }
     }
 }

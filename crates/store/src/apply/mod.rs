@@ -33,6 +33,7 @@ use model::{
     sealed::LoginAt,
 };
 
+use model::message;
 use planted::Bug;
 
 pub(crate) use cluster::sealed_now;
@@ -75,7 +76,7 @@ impl Store {
     /// beyond [`applied`](Self::applied) changes nothing at all.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Applied {
         if index <= self.applied {
-            let message = format!("entry {index} was applied before: the state stands at {}", self.applied);
+            let message = message!(EntryAlreadyApplied { index, applied: self.applied });
             return Applied::without_changes(Err(Rejection::Conflict(message)), false);
         }
         self.applied = index;
@@ -111,7 +112,7 @@ impl Store {
 impl Writer<'_> {
     fn command(&mut self, command: &Command, rejected: &mut Vec<(usize, Rejection)>) -> Outcome {
         if self.store.cluster.is_none() && !matches!(command, Command::Bootstrap { .. }) {
-            return Err(Rejection::Conflict("there is no cluster yet".into()));
+            return Err(Rejection::Conflict(message!(NotBootstrapped)));
         }
         if self.store.is_policed() && !planted::is(Bug::PolicyNotAsked) {
             self.store.admits(self.actor, command)?;

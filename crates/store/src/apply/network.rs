@@ -6,8 +6,8 @@ use model::{
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{NetworkId, ServiceId},
+    message,
     network::{Network, NetworkSpec},
-    obstacle::SETTLE,
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind},
 };
@@ -20,13 +20,10 @@ impl Writer<'_> {
             return Err(Rejection::Exists { kind: "network".into(), name: spec.name.clone() });
         }
         if self.store.networks.contains_key(&id) {
-            return Err(Rejection::Conflict(format!("network id {id} is taken; ask again")));
+            return Err(Rejection::Conflict(message!(NetworkIdTaken { id })));
         }
         if let Some(other) = self.store.networks().find(|network| network.base == base) {
-            return Err(Rejection::Conflict(format!(
-                "network \"{}\" has {base}/16; ask again",
-                other.spec.name
-            )));
+            return Err(Rejection::Conflict(message!(SubnetTaken { network: other.spec.name, base })));
         }
         let network = Network {
             id,
@@ -37,7 +34,7 @@ impl Writer<'_> {
             last: 0,
             created: self.at,
         };
-        self.network_event(&network, ObjectChange::Created, format!("created with {base}/16"));
+        self.network_event(&network, ObjectChange::Created, message!(NetworkCreated { base }));
         self.put_network(network);
         Ok(Answer::Network { id })
     }
@@ -48,18 +45,14 @@ impl Writer<'_> {
         if let Some(user) = self.store.services().find(|service| uses(service, name)) {
             let (is_in, user) = (user.spec.template.container.networks.contains(name), &user.spec.name);
             return Err(Rejection::Conflict(if is_in {
-                format!("service \"{user}\" is in network \"{name}\"")
+                message!(NetworkInUse { service: user, name })
             } else {
-                format!(
-                    "service \"{user}\" has left network \"{name}\", but a rollback or tasks that are still \
-                     listed need it; that ends as further releases come, or, once all its replicas have left \
-                     it (orchctl why {user}), with: {SETTLE} {user}"
-                )
+                message!(NetworkKeptForRollback { service: user, name })
             }));
         }
         self.remove_network(id);
         self.unshare(&Resource::new(ResourceKind::Network, name));
-        self.network_event(&network, ObjectChange::Removed, "removed");
+        self.network_event(&network, ObjectChange::Removed, message!(Removed));
         Ok(Answer::Network { id })
     }
 
@@ -69,9 +62,10 @@ impl Writer<'_> {
         let attach = |name: &String| {
             let network = self.store.network_by_name(name).ok_or_else(|| missing("network", name))?;
             let mut network = network.clone();
-            network.attach(id).then_some(network).ok_or_else(|| {
-                Rejection::Conflict(format!("network \"{name}\" has as many services as it has addresses"))
-            })
+            network
+                .attach(id)
+                .then_some(network)
+                .ok_or_else(|| Rejection::Conflict(message!(NetworkFull { name })))
         };
         names.iter().map(attach).collect()
     }

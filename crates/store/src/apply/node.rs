@@ -7,8 +7,10 @@ use model::{
     event::ObjectChange,
     id::{Generation, NodeId, TaskId, TokenId},
     identity::JoinRole,
+    message,
     node::{Availability, Facts, Incarnation, Node, NodeSpec, NodeState},
     route::MAX_NODE_NUMBER,
+    status::Message,
     task::{Observed, Task, TaskState},
 };
 
@@ -27,7 +29,7 @@ impl Writer<'_> {
         let token = self.usable_token(token, JoinRole::Agent)?;
         let cluster = self.next_serial(serial)?;
         if self.store.nodes.contains_key(&id) || self.store.removed_nodes.contains(&id) {
-            return Err(Rejection::Conflict(format!("node id {id} is or was taken; ask again")));
+            return Err(Rejection::Conflict(message!(NodeIdTaken { id })));
         }
         self.use_token(&token);
         self.put_cluster(cluster);
@@ -38,7 +40,7 @@ impl Writer<'_> {
             facts: facts.clone(),
             state: NodeState::Joining,
             since: self.at,
-            message: "joined, not connected yet".into(),
+            message: message!(NodeJoining),
             incarnation: Incarnation(0),
             joined: self.at,
             certificate: serial,
@@ -48,7 +50,7 @@ impl Writer<'_> {
             unfit_since: None,
             engine_back: None,
         };
-        self.node_event(&node, ObjectChange::Created, format!("joined as {}", node.spec.class));
+        self.node_event(&node, ObjectChange::Created, message!(NodeJoined { class: node.spec.class }));
         self.put_node(node);
         Ok(Answer::Node { id, generation: self.generation })
     }
@@ -73,10 +75,10 @@ impl Writer<'_> {
             return Ok(Answer::Node { id, generation: old.generation });
         }
         let message = match (old.spec.availability == spec.availability, spec.availability) {
-            (true, _) => "class or labels changed",
-            (_, Availability::Active) => "takes tasks",
-            (_, Availability::Pause) => "takes no new task",
-            (_, Availability::Drain) => "is drained",
+            (true, _) => message!(NodeRelabelled),
+            (_, Availability::Active) => message!(NodeActivated),
+            (_, Availability::Pause) => message!(NodePaused),
+            (_, Availability::Drain) => message!(NodeDrainBegun),
         };
         let mut node = (*old).clone();
         node.spec = spec.clone();
@@ -87,23 +89,20 @@ impl Writer<'_> {
     pub(super) fn remove_node_of(&mut self, id: NodeId, force: bool) -> Outcome {
         let node = self.known(id)?;
         if node.state != NodeState::Down && !force {
-            return Err(Rejection::Conflict(format!(
-                "node \"{}\" is not down; drain it and stop its agent first, or use --force",
-                node.facts.hostname
-            )));
+            return Err(Rejection::Conflict(message!(NodeNotDown { node: node.facts.hostname })));
         }
         let tasks: Vec<TaskId> = self.store.tasks_on_node(id).map(|task| task.id).collect();
         for task in tasks {
-            self.lose(task, "its node was removed");
+            self.lose(task, &message!(NodeWasRemoved));
         }
         self.keep_homes_of(id);
         self.remove_node(id);
-        self.node_event(&node, ObjectChange::Removed, "removed; its certificate is refused from now on");
+        self.node_event(&node, ObjectChange::Removed, message!(NodeRemoved));
         Ok(Answer::Node { id, generation: self.generation })
     }
 
     /// Ends a task that nobody will report on again; one that has ended stays as it is.
-    pub(super) fn lose(&mut self, id: TaskId, reason: &str) {
+    pub(super) fn lose(&mut self, id: TaskId, reason: &Message) {
         let Some(old) = self.store.tasks.get(&id).cloned() else { return };
         if !old.observed.state.is_terminal() {
             self.end_task(&old, TaskState::Lost, reason);
@@ -111,10 +110,10 @@ impl Writer<'_> {
     }
 
     /// Ends a task by the managers' word.
-    pub(super) fn end_task(&mut self, old: &Task, state: TaskState, reason: &str) {
+    pub(super) fn end_task(&mut self, old: &Task, state: TaskState, reason: &Message) {
         let mut task = old.clone();
         task.observed.state = state;
-        task.observed.message = reason.to_owned();
+        task.observed.message = reason.clone();
         task.since = self.at;
         task.healthy_since = None;
         task.pending = None;
@@ -126,10 +125,11 @@ impl Writer<'_> {
     pub(super) fn node_up(&mut self, id: NodeId, incarnation: Incarnation, facts: &Facts) -> Outcome {
         let old = self.known(id)?;
         if incarnation < old.incarnation {
-            return Err(Rejection::Conflict(format!(
-                "registration {} of node \"{}\" is older than {}",
-                incarnation.0, old.facts.hostname, old.incarnation.0
-            )));
+            return Err(Rejection::Conflict(message!(RegistrationOutdated {
+                incarnation: incarnation.0,
+                node: old.facts.hostname,
+                current: old.incarnation.0
+            })));
         }
         let anew = incarnation > old.incarnation;
         if !anew && old.state == NodeState::Ready && old.facts == *facts {
@@ -138,7 +138,7 @@ impl Writer<'_> {
         let mut node = (*old).clone();
         node.incarnation = incarnation;
         node.facts = facts.clone();
-        node.message = String::new();
+        node.message = Message::NONE;
         if node.number == 0 {
             node.number = self.free_number();
         }
@@ -146,7 +146,7 @@ impl Writer<'_> {
             node.state = NodeState::Ready;
             node.since = self.at;
         }
-        self.change_node(node, if anew { "registered anew" } else { "connected" });
+        self.change_node(node, if anew { message!(NodeRegistered) } else { message!(NodeConnected) });
         if anew {
             self.forget_observations(id);
         }
@@ -164,7 +164,7 @@ impl Writer<'_> {
         for mut task in held {
             task.observed = Observed {
                 state: TaskState::Assigned,
-                message: "its node registered anew".into(),
+                message: message!(NodeReregistered),
                 restarts: task.observed.restarts,
                 attempts: std::mem::take(&mut task.observed.attempts),
                 storage: task.observed.storage.take(),
@@ -181,35 +181,36 @@ impl Writer<'_> {
     pub(super) fn node_facts(&mut self, id: NodeId, incarnation: Incarnation, facts: &Facts) -> Outcome {
         let old = self.known(id)?;
         if incarnation != old.incarnation {
-            return Err(Rejection::Conflict(format!(
-                "node \"{}\" is registered as {}, not {}",
-                old.facts.hostname, old.incarnation.0, incarnation.0
-            )));
+            return Err(Rejection::Conflict(message!(RegistrationMismatch {
+                node: old.facts.hostname,
+                current: old.incarnation.0,
+                incarnation: incarnation.0
+            })));
         }
         if old.facts != *facts {
             let mut node = (*old).clone();
             node.facts = facts.clone();
             let message = match (old.facts.engine_ok, facts.engine_ok) {
-                (true, false) => "its engine does not answer",
-                (false, true) => "its engine answers",
+                (true, false) => message!(EngineLost),
+                (false, true) => message!(EngineBack),
                 _ if facts.engine_lost && !old.facts.engine_lost => {
-                    "its engine has not answered for a minute"
+                    message!(EngineLostForAMinute)
                 }
-                _ => "reported other facts",
+                _ => message!(NodeFactsChanged),
             };
             self.change_node(node, message);
         }
         Ok(Answer::Done)
     }
 
-    pub(super) fn node_down(&mut self, id: NodeId, expected: Generation, message: &str) -> Outcome {
+    pub(super) fn node_down(&mut self, id: NodeId, expected: Generation, message: &Message) -> Outcome {
         let old = self.known(id)?;
         expect_generation("node", &old.facts.hostname, expected, old.generation)?;
         if old.state != NodeState::Down {
             let mut node = (*old).clone();
             node.state = NodeState::Down;
             node.since = self.at;
-            message.clone_into(&mut node.message);
+            node.message = message.clone();
             self.change_node(node, message);
         }
         Ok(Answer::Done)
@@ -219,7 +220,7 @@ impl Writer<'_> {
         self.store.nodes.get(&id).cloned().ok_or_else(|| missing("node", id))
     }
 
-    fn change_node(&mut self, mut node: Node, message: &str) {
+    fn change_node(&mut self, mut node: Node, message: impl Into<Message>) {
         // The first that holds is the one that people are told.
         let reason = |Node { facts, spec, .. }: &Node| {
             let reasons =

@@ -6,8 +6,10 @@
 use model::{
     command::Answer,
     id::NodeId,
+    message,
     node::Incarnation,
     session::TaskReport,
+    status::Message,
     storage::Storage,
     task::{Attempt, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, STEADY_RUN, Task, TaskState},
 };
@@ -93,13 +95,16 @@ impl Writer<'_> {
     }
 }
 
-fn describe(observed: &Observed) -> String {
+fn describe(observed: &Observed) -> Message {
     // That of the attempt before says nothing of this one.
     let has_begun_anew = matches!(observed.state, TaskState::Starting | TaskState::Running);
     match &observed.exit {
         Some(exit) if observed.message.is_empty() && !has_begun_anew => {
-            let oom = if exit.oom { ", out of memory" } else { "" };
-            format!("exit code {}{oom}", exit.code)
+            if exit.oom {
+                message!(ExitCodeOutOfMemory { code: exit.code })
+            } else {
+                message!(ExitCode { code: exit.code })
+            }
         }
         _ => observed.message.clone(),
     }
@@ -114,7 +119,7 @@ fn clip(observed: &Observed, images: &mut Texts) -> Observed {
         restarts: observed.restarts,
         container: clip_text(&observed.container),
         image: images.share(clipped(&observed.image)),
-        message: clip_text(&observed.message),
+        message: observed.message.clipped(MAX_TEXT),
         exit: observed.exit.as_deref().map(clip_exit).map(Box::new),
         attempts: observed.attempts[attempts..].iter().map(clip_attempt).collect(),
         ports: observed.ports.iter().take(MAX_PORTS).copied().collect(),
@@ -141,7 +146,7 @@ fn clip_attempt(attempt: &Attempt) -> Attempt {
 }
 
 fn clip_exit(exit: &Exit) -> Exit {
-    Exit { code: exit.code, oom: exit.oom, message: clip_text(&exit.message) }
+    Exit { code: exit.code, oom: exit.oom, message: exit.message.clipped(MAX_TEXT) }
 }
 
 fn clip_text(text: &str) -> String {

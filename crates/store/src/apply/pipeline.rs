@@ -9,6 +9,7 @@ use model::{
     binding::{Exchange, MAX_SESSIONS, Session},
     command::{Answer, Rejection},
     deployer::DeployToken,
+    message,
 };
 use planted::Bug;
 
@@ -29,22 +30,17 @@ impl Writer<'_> {
         expect_generation("deploy binding", name, exchange.expected, binding.generation)?;
         // Who comes when the token has ended is told so; what is forgotten here can be remembered by nobody's showing it.
         if expires <= self.at || until <= self.at {
-            return Err(Rejection::Unwelcome(
-                "the ID token ended while it was taken; take a fresh one".into(),
-            ));
+            return Err(Rejection::Unwelcome(message!(IdTokenExpired)));
         }
         let mut sessions: Vec<Session> =
             cluster.sessions.iter().filter(|session| session.until > self.at).cloned().collect();
         let used = sessions.iter().any(|session| session.id_token == id_token);
         if used && !planted::is(Bug::IdTokenForgotten) {
-            let message = "this ID token was used already: each call of orchctl takes one of its own \
-                           (id_tokens: in .gitlab-ci.yml), and one that was seen by others is worth nothing";
-            return Err(Rejection::Unwelcome(message.into()));
+            let message = message!(IdTokenUsed);
+            return Err(Rejection::Unwelcome(message));
         }
         if sessions.len() >= MAX_SESSIONS {
-            let message = format!(
-                "{MAX_SESSIONS} ID tokens were used and have not ended, the most that are remembered; retry when some have"
-            );
+            let message = message!(TooManyPipelineSessions { max: MAX_SESSIONS });
             return Err(Rejection::Conflict(message));
         }
         let token = DeployToken {

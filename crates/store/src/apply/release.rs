@@ -9,10 +9,12 @@ use std::sync::Arc;
 use model::{
     command::{Answer, Rejection},
     id::{ServiceId, TaskId},
+    message,
     service::{
         Canary, ImagePin, MAX_HISTORY, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState,
         RolloutStep, Service, ServiceSpec, TemplateVersion,
     },
+    status::Message,
     task::{Fault, Task},
 };
 
@@ -50,9 +52,7 @@ impl Writer<'_> {
                 return Ok(self.answer(id));
             }
             let name = &old.spec.name;
-            let message = format!(
-                "service \"{name}\" is being rolled back already; orchctl deploy pause {name} stops that"
-            );
+            let message = message!(AlreadyRollingBack { name });
             return Err(Rejection::Conflict(message));
         }
         let mut way = match to {
@@ -63,7 +63,7 @@ impl Writer<'_> {
         way.previous = (!is_unprepared(&old)).then(|| old.spec.clone());
         let networks = self.attached(id, &way.spec)?;
         self.attach_all(networks);
-        self.return_to(&old, way, note, "rolled back on request");
+        self.return_to(&old, way, note, &message!(RollbackRequested));
         Ok(self.answer(id))
     }
 
@@ -82,7 +82,7 @@ impl Writer<'_> {
     pub(super) fn return_to_previous(
         &mut self,
         old: &Service,
-        message: &str,
+        message: &Message,
         keeps_secrets: bool,
     ) -> Result<(), Rejection> {
         let way = way_to_previous(old)?;
@@ -94,31 +94,24 @@ impl Writer<'_> {
         let name = &old.spec.name;
         let Some((release, spec)) = old.release(number).zip(old.spec_back_to(number)) else {
             let kept: Vec<String> = old.releases.iter().map(|release| release.number.0.to_string()).collect();
-            return Err(Rejection::Conflict(format!(
-                "service \"{name}\" has no release {} any more; kept are {}",
-                number.0,
-                if kept.is_empty() { "none".to_owned() } else { kept.join(", ") }
-            )));
+            return Err(Rejection::Conflict(message!(ReleaseNotKept {
+                name,
+                release: number.0,
+                kept: if kept.is_empty() { "none".to_owned() } else { kept.join(", ") }
+            })));
         };
         let (pin, present) = (old.pins.get(&number), old.pins.get(&old.template));
         if release.spec.template == old.spec.template && pin == present {
-            return Err(Rejection::Conflict(format!(
-                "service \"{name}\" has the contents of release {} already",
-                number.0
-            )));
+            return Err(Rejection::Conflict(message!(ReleaseIsCurrent { name, release: number.0 })));
         }
         if release.unprepared {
-            return Err(Rejection::Conflict(format!(
-                "the pre-deploy hook of release {} of service \"{name}\" never succeeded, and a way back runs none: deploy its \
-                 image instead",
-                number.0
-            )));
+            return Err(Rejection::Conflict(message!(ReleaseHookNeverSucceeded { release: number.0, name })));
         }
         let left = ReleaseResult::RolledBack;
         Ok(Return { spec: Arc::new(spec), of: Some(number), pin: pin.cloned(), previous: None, left })
     }
 
-    fn return_to(&mut self, old: &Service, mut way: Return, note: &ReleaseNote, message: &str) {
+    fn return_to(&mut self, old: &Service, mut way: Return, note: &ReleaseNote, message: &Message) {
         if self.unclaimed_ports(old.id, &way.spec).is_err() {
             // Another service has them by now, and a rollback must not fail for that.
             way.spec = with_ports(&way.spec, &old.spec.ports);
@@ -127,14 +120,14 @@ impl Writer<'_> {
             way.spec = Arc::new(self.store.with_newest_secrets(&way.spec));
         }
         let stays = migrations_that_stay(old, &way);
-        let message = &format!("{message}{stays}");
+        let message = &message.clone().and(stays);
         let mut service = old.clone();
         service.spec = way.spec;
         service.previous = way.previous;
         service.updated = self.at;
         let left = match &*note.paused_for {
             "" => message,
-            why => &format!("{message}; it was paused: {why}"),
+            detail => &message.clone().and(message!(WasPaused { detail })),
         };
         self.settle(&mut service, old.template, way.left, left);
         self.begin_rollout(&mut service, RolloutState::RollingBack, note, way.of, message);
@@ -146,7 +139,7 @@ impl Writer<'_> {
             service.pins.insert(service.template, pin);
         }
         self.rollout_event(&service, message);
-        self.finish(service, message.to_owned());
+        self.finish(service, message.clone());
     }
 
     /// A person's word on a rollout. What is so already is done.
@@ -161,7 +154,7 @@ impl Writer<'_> {
         expect_newest(&old, &ReleaseNote { after: Some(release), ..ReleaseNote::default() })?;
         let name = &old.spec.name;
         let Some(rollout) = &old.rollout else {
-            return Err(Rejection::Conflict(format!("service \"{name}\" has had no rollout yet")));
+            return Err(Rejection::Conflict(message!(NoRollout { name })));
         };
         let by = self.actor.to_string();
         let mut next = Rollout { since: self.at, ..rollout.clone() };
@@ -170,7 +163,7 @@ impl Writer<'_> {
             (RolloutStep::Pause, state) if state.is_under_way() => {
                 next.state = RolloutState::Paused;
                 next.paused_from = Some(state);
-                next.message = format!("paused by {by}");
+                next.message = message!(PausedByUser { by });
             }
             (RolloutStep::Resume, RolloutState::Paused) => {
                 // Canaries that waited are judged anew, which costs nothing while they are good.
@@ -179,14 +172,14 @@ impl Writer<'_> {
                 next.paused_from = None;
                 next.resumed = Some(self.at);
                 next.deadline = None;
-                next.message = String::new();
+                next.message = Message::NONE;
             }
             (RolloutStep::Resume, state) if state.is_under_way() => return Ok(self.answer(id)),
             (RolloutStep::Promote, RolloutState::AwaitingPromotion) => {
                 next.state = RolloutState::Updating;
                 next.deadline = None;
                 next.canary.iter_mut().for_each(|canary| canary.promoted = true);
-                next.message = String::new();
+                next.message = Message::NONE;
             }
             (RolloutStep::Promote, RolloutState::Updating) if rollout.holding().is_none() => {
                 return Ok(self.answer(id));
@@ -204,16 +197,18 @@ impl Writer<'_> {
             }
             (step, state) => {
                 let why = match (step, state) {
-                    (RolloutStep::Promote, RolloutState::Updating) => "its canaries are not good yet",
-                    (RolloutStep::Settle, _) => "it is not over",
-                    (_, RolloutState::Paused) => "it is paused",
-                    (_, RolloutState::RollingBack) => "it is being rolled back",
-                    _ => "it is over",
+                    (RolloutStep::Promote, RolloutState::Updating) => message!(CanariesNotGood),
+                    (RolloutStep::Settle, _) => message!(RolloutNotOver),
+                    (_, RolloutState::Paused) => message!(RolloutIsPaused),
+                    (_, RolloutState::RollingBack) => message!(RolloutIsRollingBack),
+                    _ => message!(RolloutIsOver),
                 };
-                return Err(Rejection::Conflict(format!(
-                    "cannot {step} the rollout of release {} of service \"{name}\": {why}",
-                    rollout.target.0
-                )));
+                return Err(Rejection::Conflict(message!(RolloutStepRefused {
+                    step,
+                    release: rollout.target.0,
+                    name,
+                    why
+                })));
             }
         }
         self.move_rollout(&old, next);
@@ -226,7 +221,7 @@ impl Writer<'_> {
             old,
             way,
             &ReleaseNote { keeps_secrets, ..ReleaseNote::default() },
-            &format!("aborted by {by}"),
+            &message!(AbortedByUser { by }),
         );
         Ok(self.answer(old.id))
     }
@@ -240,19 +235,18 @@ impl Writer<'_> {
         let past: Vec<TaskId> =
             self.store.tasks_of_service(old.id).filter(is_past).map(|task| task.id).collect();
         past.into_iter().for_each(|id| self.remove_task(id));
-        self.finish(service, "settled: nothing leads back from here any more".into());
+        self.finish(service, message!(Settled));
         self.trim_items_of(old);
     }
 
     /// What routers saw of a replica that a rollout brought.
-    pub(super) fn note_fault(&mut self, id: TaskId, release: TemplateVersion, message: &str) -> Outcome {
+    pub(super) fn note_fault(&mut self, id: TaskId, release: TemplateVersion, message: &Message) -> Outcome {
         let old = self.store.tasks.get(&id).cloned().ok_or_else(|| missing("task", id))?;
         let service = self.changeable(old.service)?;
         let rollout = service.rollout.as_ref().filter(|rollout| rollout.state.is_under_way());
         let Some(rollout) = rollout.filter(|rollout| rollout.target == release && old.template == release)
         else {
-            let message =
-                format!("release {} of service \"{}\" is not under way", release.0, service.spec.name);
+            let message = message!(ReleaseNotUnderWay { release: release.0, service: service.spec.name });
             return Err(Rejection::Conflict(message));
         };
         if old.fault_since(rollout.begun()).is_some() {
@@ -260,7 +254,7 @@ impl Writer<'_> {
         }
         let mut task = (*old).clone();
         task.generation = self.generation;
-        let message = message[..message.floor_char_boundary(MAX_FAULT)].to_owned();
+        let message = message.clipped(MAX_FAULT);
         task.faulted = Some(Box::new(Fault { at: self.at, message: message.clone() }));
         self.task_event(&task, message);
         self.put_task(task);
@@ -296,7 +290,7 @@ impl Writer<'_> {
         state: RolloutState,
         note: &ReleaseNote,
         returns_to: Option<TemplateVersion>,
-        message: &str,
+        message: &Message,
     ) {
         let skipped =
             service.rollout.as_ref().filter(|_| is_skipped(service, note)).and_then(|rollout| rollout.from);
@@ -312,7 +306,7 @@ impl Writer<'_> {
             started: self.at,
             since: self.at,
             next_batch_at: self.at,
-            message: message.to_owned(),
+            message: message.clone(),
             deadline: None,
             counts_from: None,
             canary: canary.map(|policy| Canary { policy: policy.clone(), promoted: false }),
@@ -327,8 +321,8 @@ impl Writer<'_> {
 
     /// The first declaration is no rollout: whether its tasks came up is another question.
     pub(super) fn record_first(&self, service: &mut Service) {
-        self.record(service, &ReleaseNote::default(), None, "created");
-        self.settle(service, service.template, ReleaseResult::Done, "created");
+        self.record(service, &ReleaseNote::default(), None, &message!(Created));
+        self.settle(service, service.template, ReleaseResult::Done, &message!(Created));
     }
 
     fn record(
@@ -336,7 +330,7 @@ impl Writer<'_> {
         service: &mut Service,
         note: &ReleaseNote,
         returns_to: Option<TemplateVersion>,
-        message: &str,
+        message: &Message,
     ) {
         service.releases.push(Arc::new(Release {
             number: service.template,
@@ -347,7 +341,7 @@ impl Writer<'_> {
             at: self.at,
             ended: None,
             result: ReleaseResult::Running,
-            message: message.to_owned(),
+            message: message.clone(),
             unprepared: service.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()),
             hook_waits: false,
             former_ports: Vec::new(),
@@ -364,12 +358,18 @@ impl Writer<'_> {
             .release(number)
             .is_some_and(|release| matches!(release.result, ReleaseResult::Running | ReleaseResult::Paused));
         if open {
-            self.settle(service, number, ReleaseResult::Superseded, "");
+            self.settle(service, number, ReleaseResult::Superseded, &Message::NONE);
         }
     }
 
     /// Writes down what became of a release, if it is kept.
-    fn settle(&self, service: &mut Service, number: TemplateVersion, result: ReleaseResult, message: &str) {
+    fn settle(
+        &self,
+        service: &mut Service,
+        number: TemplateVersion,
+        result: ReleaseResult,
+        message: &Message,
+    ) {
         let awaits = |rollout: &Rollout| rollout.target == number && rollout.hook.is_some();
         let awaited = service.rollout.as_ref().filter(|rollout| awaits(rollout));
         let (awaits_hook, hook_waits) =
@@ -382,7 +382,7 @@ impl Writer<'_> {
         release.result = result;
         release.unprepared &= awaits_hook;
         release.hook_waits = hook_waits;
-        message.clone_into(&mut release.message);
+        release.message = message.clone();
         *kept = Arc::new(release);
     }
 }
@@ -395,20 +395,17 @@ pub(super) fn expect_newest(service: &Service, note: &ReleaseNote) -> Result<(),
     }
     let by = service.release(newest).and_then(|release| release.by.as_ref());
     let by = by.map_or_else(String::new, |by| format!(" by {by}"));
-    Err(Rejection::Conflict(format!(
-        "service \"{}\" has come to release {}{by} meanwhile",
-        service.spec.name, newest.0
-    )))
+    Err(Rejection::Conflict(message!(ReleaseChanged { service: service.spec.name, release: newest.0, by })))
 }
 
 /// What a way back does not undo.
-fn migrations_that_stay(old: &Service, way: &Return) -> String {
+fn migrations_that_stay(old: &Service, way: &Return) -> Message {
     let numbers: Vec<String> =
         old.migrations_that_stay(way.of).iter().map(|number| number.0.to_string()).collect();
     if numbers.is_empty() {
-        return String::new();
+        return Message::NONE;
     }
-    format!("; the migration of release {} is not undone", numbers.join(", "))
+    message!(MigrationNotUndone { releases: numbers.join(", ") })
 }
 
 /// Whether the newest release is one that no replica may run.
@@ -432,10 +429,7 @@ fn way_to_previous(old: &Service) -> Result<Return, Rejection> {
         && old.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Done);
     let Some(spec) = old.previous.clone().filter(|_| !is_final) else {
         let name = &old.spec.name;
-        let message = format!(
-            "service \"{name}\" has no previous declaration; `orchctl service history {name}` lists the releases that --to \
-             can name"
-        );
+        let message = message!(NoPreviousRelease { name });
         return Err(Rejection::Conflict(message));
     };
     let template = old.previous_template();

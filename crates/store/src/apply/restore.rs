@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::{
     cluster::{Cluster, UNKNOWN_HOME},
     command::{Answer, Rejection, RestoreStep},
+    message,
     restore::PendingRestore,
     time::ClusterTime,
     volume::MoveStep,
@@ -24,7 +25,7 @@ impl Writer<'_> {
                     let _ = self.decide(decision);
                 }
             }
-            (_, None) => return Err(Rejection::Conflict("no restore is waiting for confirmation".into())),
+            (_, None) => return Err(Rejection::Conflict(message!(NoRestorePending))),
             (RestoreStep::CredentialsChecked, Some(_)) => {
                 let pending_restore = Some(PendingRestore { credentials_checked: true });
                 self.put_cluster(Cluster { pending_restore, ..cluster });

@@ -12,12 +12,14 @@ use model::{
     access::Scope,
     cluster::FormerOwner,
     command::{Answer, Rejection},
-    event::{ObjectChange, ServiceChange},
+    event::ObjectChange,
     id::{Generation, ServiceId},
     job::{CronRunRef, JobStatus},
+    message,
     route::IngressPort,
     service::{ImagePin, Mode, ReleaseNote, RolloutState, Service, ServiceSpec, TemplateVersion},
     share::{Resource, ResourceKind},
+    status::Message,
 };
 
 use super::{
@@ -45,7 +47,7 @@ impl Writer<'_> {
             });
         }
         if self.store.services.contains_key(&id) {
-            return Err(Rejection::Conflict(format!("service id {id} is taken; ask again")));
+            return Err(Rejection::Conflict(message!(ServiceIdTaken { id })));
         }
         self.unclaimed_ports(id, spec)?;
         self.files_are_there(spec, None)?;
@@ -68,7 +70,11 @@ impl Writer<'_> {
             removing: false,
         };
         self.record_first(&mut service);
-        self.service_event(&service, ObjectChange::Created, format!("created, {}", describe(spec)));
+        self.service_event(
+            &service,
+            ObjectChange::Created,
+            message!(ServiceCreated { size: describe(spec) }),
+        );
         self.put_service(service);
         self.attach_all(networks);
         Ok(Answer::Service { id, generation: self.generation })
@@ -85,18 +91,16 @@ impl Writer<'_> {
         expect_newest(&old, note)?;
         expect_generation("service", &old.spec.name, expected, old.generation)?;
         if spec.name != old.spec.name {
-            return Err(Rejection::Invalid(format!(
-                "a service keeps its name: \"{}\" cannot become \"{}\"",
-                old.spec.name, spec.name
-            )));
+            return Err(Rejection::Invalid(message!(ServiceRenamed {
+                name: old.spec.name,
+                new_name: spec.name
+            })));
         }
         if (spec.job.is_some() || old.spec.job.is_some()) && *spec != old.spec {
             return Err(never_changes(&old));
         }
         if is_global(spec.mode) != is_global(old.spec.mode) {
-            return Err(Rejection::Invalid(
-                "a service stays replicated or global; remove it and create it anew".into(),
-            ));
+            return Err(Rejection::Invalid(message!(ServiceModeChanged)));
         }
         if *spec == old.spec {
             if self.override_freezes(&old, note) {
@@ -128,15 +132,15 @@ impl Writer<'_> {
                     Arc::make_mut(way_back).follow_aliases(&old.spec, spec);
                 }
             }
-            self.finish(service, ServiceChange::Updated.message("without a change of its template"));
+            self.finish(service, message!(UpdatedInPlace));
         } else {
             service.previous = left_behind(&old, note);
             self.supersede(&mut service);
-            self.begin_rollout(&mut service, RolloutState::Updating, note, None, "");
+            self.begin_rollout(&mut service, RolloutState::Updating, note, None, &Message::NONE);
             if note.keeps_targets {
                 note_former_ports(&mut service, &old);
             }
-            let message = ServiceChange::Updated.message(&format!("to template {}", service.template.0));
+            let message = message!(UpdatedTemplate { release: service.template.0 });
             self.rollout_event(&service, message.clone());
             self.finish(service, message);
         }
@@ -152,11 +156,11 @@ impl Writer<'_> {
             }
             if is_global(service.spec.mode) {
                 let name = &service.spec.name;
-                let message = format!("service \"{name}\" is global: it has one task on every node");
+                let message = message!(GlobalServiceNotScalable { name });
                 return Err(Rejection::Conflict(message));
             }
             if !seen.insert(*id) {
-                let message = format!("service \"{}\" is scaled twice in one request", service.spec.name);
+                let message = message!(ScaledTwice { name: service.spec.name });
                 return Err(Rejection::Invalid(message));
             }
         }
@@ -180,7 +184,7 @@ impl Writer<'_> {
         fill_vacant(&mut service, old.spec.mode);
         service.previous = old.previous.as_ref().map(|previous| with_mode(previous, mode));
         service.updated = self.at;
-        let message = ServiceChange::Scaled.message(&format!("{} to {replicas}", describe(&old.spec)));
+        let message = message!(Scaled { from: describe(&old.spec), to: replicas });
         self.finish(service, message);
     }
 
@@ -194,12 +198,12 @@ impl Writer<'_> {
         }
         if self.store.tasks_of_service(id).next().is_none() {
             self.remove_service(id);
-            self.service_event(&old, ObjectChange::Removed, "removed");
+            self.service_event(&old, ObjectChange::Removed, message!(Removed));
             return Ok(Answer::Service { id, generation: self.generation });
         }
         if !old.removing {
             let service = Service { removing: true, updated: self.at, ..(*old).clone() };
-            self.finish(service, ServiceChange::Removing.message("its tasks are stopped first"));
+            self.finish(service, message!(Removing).because(message!(TasksStopFirst)));
         }
         Ok(self.answer(id))
     }
@@ -224,14 +228,14 @@ impl Writer<'_> {
     pub(super) fn pin_image(&mut self, id: ServiceId, template: TemplateVersion, pin: &ImagePin) -> Outcome {
         let old = self.changeable(id)?;
         if !old.templates.contains_key(&template) {
-            let message = format!("service \"{}\" no longer has template {}", old.spec.name, template.0);
+            let message = message!(TemplateGone { service: old.spec.name, release: template.0 });
             return Err(Rejection::Conflict(message));
         }
         if !old.pins.contains_key(&template) {
             let mut service = (*old).clone();
             service.pins.insert(template, pin.clone());
             let (ImagePin::Digest(text) | ImagePin::LocalId(text)) = pin;
-            self.finish(service, format!("the image of template {} is {text}", template.0));
+            self.finish(service, message!(ImagePinned { release: template.0, image: text }));
         }
         Ok(self.answer(id))
     }
@@ -253,10 +257,8 @@ impl Writer<'_> {
                     }
                     _ => String::new(),
                 };
-                let message = format!(
-                    "port {}{place} is published by service \"{}\"",
-                    port.published, holder.spec.name
-                );
+                let message =
+                    message!(PortPublished { port: port.published, place, service: holder.spec.name });
                 return Err(Rejection::Conflict(message));
             }
         }
@@ -292,7 +294,7 @@ impl Writer<'_> {
     }
 
     /// Stores a changed service with what is said about it.
-    pub(super) fn finish(&mut self, mut service: Service, message: String) {
+    pub(super) fn finish(&mut self, mut service: Service, message: Message) {
         service.generation = self.generation;
         self.trim(&mut service);
         self.service_event(&service, ObjectChange::Updated, message);
@@ -346,7 +348,7 @@ pub(super) fn note_former_ports(service: &mut Service, old: &Service) {
 }
 
 fn being_removed(service: &Service) -> Rejection {
-    Rejection::Conflict(format!("service \"{}\" is being removed", service.spec.name))
+    Rejection::Conflict(message!(ServiceBeingRemoved { name: service.spec.name }))
 }
 
 fn is_global(mode: Mode) -> bool {
@@ -358,9 +360,9 @@ fn never_changes(service: &Service) -> Rejection {
     let name = &service.spec.name;
     Rejection::Invalid(match service.job {
         Some(_) => {
-            format!("\"{name}\" is a job, which never changes; remove it, or run another one beside it")
+            message!(JobImmutable { name })
         }
-        None => format!("service \"{name}\" cannot become a job; make one under another name"),
+        None => message!(ServiceCannotBecomeJob { name }),
     })
 }
 

@@ -6,6 +6,7 @@ use model::{
     access::{MAX_USERS, User, UserChange, UserOrigin, UserSpec},
     command::{Answer, Rejection},
     id::UserId,
+    message,
 };
 
 use crate::{requests::Outcome, resolve::missing, write::Writer};
@@ -23,7 +24,7 @@ impl Writer<'_> {
             return Err(Rejection::Exists { kind: "user".into(), name: spec.name.clone() });
         }
         if cluster.users.len() >= MAX_USERS {
-            let message = format!("there are {MAX_USERS} users, the most there may be; remove some");
+            let message = message!(TooManyUsers { max: MAX_USERS });
             return Err(Rejection::Conflict(message));
         }
         let (by, created) = (self.actor.clone(), self.at);
@@ -48,10 +49,7 @@ impl Writer<'_> {
         let users = Arc::make_mut(&mut cluster.users);
         let user = users.iter_mut().find(|user| user.id == id).ok_or_else(|| missing("user", id))?;
         if user.origin.is_some() && (change.roles.is_some() || change.life.is_some()) {
-            return Err(Rejection::Conflict(format!(
-                "user {} came by a login: its method says which roles it has, and for how long (orchctl login-method set)",
-                user.spec.name
-            )));
+            return Err(Rejection::Conflict(message!(UserManagedByLogin { user: user.spec.name })));
         }
         let old = user.clone();
         if let Some(roles) = &change.roles {

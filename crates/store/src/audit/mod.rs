@@ -19,6 +19,7 @@ use model::{
 };
 
 use crate::{Store, audit::chain::MAX_AUDIT_BYTES, requests::Outcome, write::Writer};
+use model::message;
 use subject::Subject;
 pub(crate) use subject::digest;
 
@@ -90,7 +91,7 @@ impl Writer<'_> {
     pub(crate) fn begin_audit(&mut self) -> Outcome {
         let cluster = self.store.cluster().map(|cluster| cluster.id);
         let Some(cluster) = cluster.filter(|_| !self.store.audit.is_begun()) else {
-            return Err(Rejection::Conflict("the audit has begun before".into()));
+            return Err(Rejection::Conflict(message!(AuditAlreadyBegun)));
         };
         self.store.audit.begin(cluster);
         self.store.sum = self.store.sum.wrapping_add(self.store.audit.sum());
@@ -99,7 +100,7 @@ impl Writer<'_> {
 
     pub(crate) fn note_audit(&mut self, notes: &[Note]) -> Outcome {
         if !self.store.audit.is_begun() {
-            return Err(Rejection::Conflict("the audit has not begun".into()));
+            return Err(Rejection::Conflict(message!(AuditNotYetBegun)));
         }
         for note in notes {
             let mut record = draft(self.at, note.who.clone(), &note.origin, note.request);
@@ -111,7 +112,7 @@ impl Writer<'_> {
         if !notes.is_empty() && notes.iter().all(|note| note.verdict == Verdict::Accepted) {
             return Ok(model::command::Answer::Done);
         }
-        Err(Rejection::Conflict("it was refused".into()))
+        Err(Rejection::Conflict(message!(WasRefused)))
     }
 }
 

@@ -8,6 +8,7 @@ use model::{
     cluster::Cluster,
     command::{Answer, Rejection},
     item::{ItemKind, ItemSpec, NewVersion},
+    message,
     request::Response,
 };
 
@@ -92,7 +93,7 @@ impl Writer<'_> {
             return Err(missing("certificate", secret));
         }
         if self.store.certified_by(secret).next().is_some() {
-            return Err(Rejection::Conflict(format!("a port presents certificate {secret} again")));
+            return Err(Rejection::Conflict(message!(CertificateInUse { secret })));
         }
         if self.store.item(ItemKind::Secret, secret).is_some() {
             self.remove_item_of(ItemKind::Secret, secret)?;

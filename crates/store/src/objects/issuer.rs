@@ -7,6 +7,7 @@ use model::{
     cluster::Cluster,
     command::Rejection,
     issuer::{Issuer, IssuerSpec, MAX_ISSUERS},
+    message,
     request::Response,
 };
 
@@ -33,7 +34,7 @@ impl Rules for IssuerSpec {
     fn settle(old: Option<&Issuer>, new: Option<&Self>, cluster: &mut Cluster) -> Result<(), Rejection> {
         let is_twin = |known: &&Issuer, new: &Self| known.spec.name != new.name && known.spec.url == new.url;
         if let Some(twin) = new.and_then(|new| cluster.issuers.iter().find(|known| is_twin(known, new))) {
-            let message = format!("url: issuer \"{}\" has it already: change that one", twin.spec.name);
+            let message = message!(IssuerUrlTaken { issuer: twin.spec.name });
             return Err(Rejection::Conflict(message));
         }
         if let Some(old) = old {

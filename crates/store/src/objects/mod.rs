@@ -22,6 +22,7 @@ use model::{
     command::{Answer, Rejection},
     declared::{Declaration, Declared},
     id::Generation,
+    message,
     request::Response,
     share::Resource,
     time::ClusterTime,
@@ -125,7 +126,7 @@ pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
         let others = Self::list(&mut cluster).iter().filter(|&kept| stays(kept)).count();
         if others + usize::from(new.is_some()) > Self::MOST {
             let (most, kinds) = (Self::MOST, Self::KIND.plural());
-            let message = format!("there are {most} {kinds}, the most there may be; remove some");
+            let message = message!(TooManyObjects { max: most, kinds });
             return Err(Rejection::Conflict(message));
         }
         writer.put_cluster_with(cluster, |cluster| {

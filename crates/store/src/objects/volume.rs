@@ -12,6 +12,7 @@ use model::{
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{NodeId, ServiceId},
+    message,
     node::NodeState,
     request::Response,
     service::{Mode, Service, Slot},
@@ -48,7 +49,7 @@ impl Rules for VolumeSpec {
     fn settle(old: Option<&Volume>, new: Option<&Self>, cluster: &mut Cluster) -> Result<(), Rejection> {
         let Some(Volume { spec, .. }) = old.filter(|_| new.is_none()) else { return Ok(()) };
         if spec.moving.as_deref().is_some_and(VolumeMove::is_under_way) {
-            return Err(Rejection::Conflict("the volume is on its way to another node".into()));
+            return Err(Rejection::Conflict(message!(VolumeOnItsWay)));
         }
         end_share(cluster, &Resource::new(ResourceKind::Volume, &spec.name));
         cluster.settings.volume_homes.remove(&spec.name);
@@ -90,14 +91,14 @@ impl Store {
         let crons = self.crons().map(|cron| ("cron", &cron.spec.name, &cron.spec.job));
         let mut users = services.chain(crons).filter(|(.., spec)| spec.template.container.has_volume(name));
         let why = match (users.next(), self.data_of_volume(name)) {
-            (Some((kind, user, _)), _) => format!("{kind} \"{user}\" mounts it"),
+            (Some((kind, user, _)), _) => message!(VolumeMounted { kind, user }),
             (None, Some((node, there))) => {
                 let node = &node.facts.hostname;
-                format!("its data lies on node {node}; first: orchctl volume rm {there} --node {node}")
+                message!(VolumeHasData { node, there })
             }
             (None, None) => return Ok(()),
         };
-        Err(Rejection::Conflict(format!("volume \"{name}\" keeps its owner and its backups: {why}")))
+        Err(Rejection::Conflict(message!(VolumeInUse { name, why })))
     }
 
     /// The nodes on which each replica, job and cron that writes to a volume last had a container,
@@ -264,7 +265,7 @@ impl Writer<'_> {
             return Ok(Answer::Done);
         }
         if before.map_or(!begins, |before| before.step >= moving.step) {
-            let message = format!("the move of volume {volume} has come further meanwhile");
+            let message = message!(MoveAdvanced { volume });
             return Err(Rejection::Conflict(message));
         }
         if moving.step == MoveStep::Promote {
@@ -298,7 +299,7 @@ impl Writer<'_> {
         let is_started = |(service, _): &(ServiceId, u32)| mode(service).is_some_and(|mode| mode != STOPPED);
         if has_arrived && moving.failover.is_none() && moving.services.iter().any(is_started) {
             // It writes to the data where it was.
-            let message = format!("a service with volume {volume} was started meanwhile");
+            let message = message!(VolumeUserStarted { volume });
             return Err(Rejection::Conflict(message));
         }
         // From these steps on both nodes may have the volume, and no task tells which is meant.
@@ -477,7 +478,7 @@ impl Writer<'_> {
 
     fn is_still_lost(&self, volume: &str, moving: &VolumeMove) -> Result<(), Rejection> {
         if self.store.nodes.get(&moving.from).is_some_and(|node| node.state == NodeState::Ready) {
-            return Err(Rejection::Conflict(format!("the node that has volume {volume} is back")));
+            return Err(Rejection::Conflict(message!(LostNodeBack { volume })));
         }
         Ok(())
     }
@@ -517,7 +518,7 @@ impl Writer<'_> {
         } else {
             format!("the failover came to nothing: {}", moving.problem)
         };
-        let message = format!("the home of volume {volume} is node {name}; {data}");
+        let message = message!(HomeChanged { volume, node: name, data });
         // A node that comes back a moment later must not go on with what is no longer the volume's.
         let elsewhere = |task: &&Task| task.is_active() && task.node.is_some_and(|node| node != home);
         let tasks: Vec<Task> = self.store.tasks_of_service(service.id).filter(elsewhere).cloned().collect();

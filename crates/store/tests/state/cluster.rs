@@ -7,6 +7,7 @@ use model::{
     event::{EventKind, Revision},
     id::{MemberId, NodeId, RequestId, TaskId, TokenId},
     identity::{Identity, JoinRole, Role},
+    message,
     node::{Incarnation, NodeState},
     sealed::{KeyId, Sealed},
     task::TaskState,
@@ -147,7 +148,11 @@ fn a_verdict_on_a_node_that_has_come_back_meanwhile_is_refused() {
     let mut world = World::with_nodes(&[1]);
     let expected = world.store.node(NodeId(1)).expect("known").generation;
     world.up(NodeId(1), 2);
-    world.refused(Command::NodeDown { id: NodeId(1), expected, message: "silent".into() });
+    world.refused(Command::NodeDown {
+        id: NodeId(1),
+        expected,
+        message: message!(LoggedError { detail: "silent" }),
+    });
     assert_eq!(world.store.node(NodeId(1)).expect("known").state, NodeState::Ready);
     let old = Command::NodeUp { id: NodeId(1), incarnation: Incarnation(1), facts: facts("h1") };
     world.refused(old);

@@ -68,7 +68,7 @@ fn unwelcome(world: &mut World, command: Command, why: &str) {
     let applied = by_bearer(world, command);
     assert_eq!(world.store.objects_hash(), before, "a refusal changed something");
     match applied.outcome {
-        Err(Rejection::Unwelcome(text)) => assert!(text.contains(why), "{text}"),
+        Err(Rejection::Unwelcome(text)) => assert!(text.as_str().contains(why), "{text}"),
         other => panic!("{other:?}"),
     }
 }

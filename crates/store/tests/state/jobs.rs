@@ -8,7 +8,9 @@ use model::{
     cron::{Cron, CronSpec, CronStep, MAX_RUNS, Overlap, RunState},
     id::{CronId, ServiceId},
     job::{JobPolicy, JobState},
+    message,
     service::{RestartPolicy, ServiceSpec},
+    status::{Message, ReasonCode},
     task::TaskState,
     time::ClusterTime,
 };
@@ -31,7 +33,7 @@ fn with_job(completions: u32, concurrency: u32) -> World {
 
 fn end(world: &mut World, state: JobState) -> Result<(), Rejection> {
     let (service, expected) = (SERVICE, world.generation());
-    world.decide(Decision::EndJob { service, expected, state, message: String::new() })
+    world.decide(Decision::EndJob { service, expected, state, message: Message::NONE })
 }
 
 #[test]
@@ -40,10 +42,12 @@ fn a_slot_that_completed_is_never_filled_again_and_no_more_run_than_may() {
     world.fill(11, 1, Some(1)).expect("room for two");
     world.fill(12, 2, Some(2)).expect("room for two");
     assert!(
-        matches!(world.fill(13, 3, Some(1)), Err(Rejection::Conflict(why)) if why.contains("all that may"))
+        matches!(world.fill(13, 3, Some(1)), Err(Rejection::Conflict(why)) if why.has(ReasonCode::JobConcurrencyReached))
     );
     world.report(11, observed(TaskState::Completed, 1));
-    assert!(matches!(world.fill(14, 1, Some(1)), Err(Rejection::Conflict(why)) if why.contains("completed")));
+    assert!(
+        matches!(world.fill(14, 1, Some(1)), Err(Rejection::Conflict(why)) if why.as_str().contains("completed"))
+    );
     world.fill(13, 3, Some(1)).expect("one has ended");
 }
 
@@ -74,13 +78,17 @@ fn a_job_never_changes_and_a_service_never_becomes_one() {
     };
     for spec in [job("sum", 3, 0), job("sum", 2, 1), spec("sum", "sum:1", 2)] {
         let refused = change(&world, spec);
-        assert!(matches!(world.refused(refused), Rejection::Invalid(why) if why.contains("never changes")));
+        assert!(
+            matches!(world.refused(refused), Rejection::Invalid(why) if why.as_str().contains("never changes"))
+        );
     }
     assert!(matches!(world.refused(Command::ScaleServices(vec![(SERVICE, 5)])), Rejection::Invalid(_)));
     let mut world = World::with_nodes(&[1]);
     world.create(spec("sum", "sum:1", 2));
     let refused = change(&world, job("sum", 2, 0));
-    assert!(matches!(world.refused(refused), Rejection::Invalid(why) if why.contains("cannot become")));
+    assert!(
+        matches!(world.refused(refused), Rejection::Invalid(why) if why.as_str().contains("cannot become"))
+    );
 }
 
 fn declared(overlap: Overlap) -> CronSpec {
@@ -115,11 +123,11 @@ fn decide(world: &mut World, due: ClusterTime, step: CronStep) -> Result<(), Rej
 }
 
 fn start(job: u64, replaces: Vec<ServiceId>) -> CronStep {
-    CronStep::Start { job: ServiceId(job), replaces, message: String::new() }
+    CronStep::Start { job: ServiceId(job), replaces, message: Message::NONE }
 }
 
 fn skip() -> CronStep {
-    CronStep::Skip { message: "why not".into() }
+    CronStep::Skip { message: message!(LoggedError { detail: "why not" }) }
 }
 
 #[test]
@@ -147,7 +155,7 @@ fn the_end_of_a_job_is_in_the_history_of_its_cron_and_a_replaced_one_has_failed(
     decide(&mut world, due + MINUTE, start(51, vec![ServiceId(50)])).expect("it is due");
     let state = |world: &World| cron(world).runs.iter().map(|run| run.state).collect::<Vec<_>>();
     assert_eq!(state(&world), [RunState::Failed, RunState::Running]);
-    assert!(cron(&world).runs[0].message.contains("replaced by sync-"));
+    assert!(cron(&world).runs[0].message.as_str().contains("replaced by sync-"));
     world.done(Command::RemoveService { id: ServiceId(51) });
     assert_eq!(state(&world), [RunState::Failed, RunState::Failed]);
 }
@@ -160,7 +168,7 @@ fn a_run_that_cannot_be_made_has_failed_and_the_next_time_comes_all_the_same() {
     decide(&mut world, due, start(50, vec![])).expect("decided");
     let cron = cron(&world);
     assert_eq!((cron.runs[0].state, cron.next), (RunState::Failed, Some(due + MINUTE)));
-    assert!(cron.runs[0].message.contains("exists already"), "{}", cron.runs[0].message);
+    assert!(cron.runs[0].message.as_str().contains("exists already"), "{}", cron.runs[0].message);
 }
 
 #[test]
@@ -168,7 +176,7 @@ fn a_run_on_request_waits_for_nobody_only_where_runs_may_overlap() {
     let mut world = with_cron(Overlap::Forbid);
     world.done(Command::RunCron { id: CRON, job: ServiceId(50) });
     let refused = world.refused(Command::RunCron { id: CRON, job: ServiceId(51) });
-    assert!(matches!(refused, Rejection::Conflict(why) if why.contains("goes on")));
+    assert!(matches!(refused, Rejection::Conflict(why) if why.as_str().contains("goes on")));
     let mut world = with_cron(Overlap::Allow);
     world.done(Command::RunCron { id: CRON, job: ServiceId(50) });
     world.done(Command::RunCron { id: CRON, job: ServiceId(51) });

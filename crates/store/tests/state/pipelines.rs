@@ -98,7 +98,7 @@ fn an_id_token_opens_one_session_and_a_retry_gets_the_same_one() {
     let again = world.apply_entry(&entry);
     assert!(again.replay && again.outcome == first.outcome);
     assert!(
-        matches!(refused(&mut world, command), Rejection::Unwelcome(why) if why.contains("used already"))
+        matches!(refused(&mut world, command), Rejection::Unwelcome(why) if why.as_str().contains("used already"))
     );
 
     assert_eq!(world.store.welcome(&session(1)), Ok(()));

@@ -11,8 +11,10 @@ use model::{
     id::{CronId, Generation, ServiceId},
     identity::Identity,
     job::JobPolicy,
+    message,
     policy::{PolicySpec, Refusal},
     service::{Mode, ReleaseNote, RolloutState, ServiceSpec, TemplateVersion},
+    status::{Message, SubjectKind},
     time::ClusterTime,
 };
 
@@ -86,7 +88,7 @@ fn what_holds_by_default_holds_from_the_first_policy_on_and_after_the_last_one_i
     let same = update(&world, etc());
     world.done(same);
     let checked = world.store.out_of_policy(world.store.policies(), false);
-    assert_eq!(checked.iter().map(|(what, _)| what.as_str()).collect::<Vec<_>>(), ["service web"]);
+    assert_eq!(checked.iter().map(|(what, _)| what.to_string()).collect::<Vec<_>>(), ["service web"]);
 }
 
 #[test]
@@ -104,7 +106,7 @@ fn a_person_returns_only_to_what_is_allowed_today_and_a_failed_release_returns_a
         .decide(Decision::RollBack {
             service: SERVICE,
             expected,
-            reason: "failed".into(),
+            reason: message!(LoggedError { detail: "failed" }),
             keeps_secrets: true,
         })
         .expect("it returns");
@@ -164,7 +166,7 @@ fn a_suspended_cron_takes_the_same_grants_and_an_old_one_is_listed_and_resumed()
     assert_eq!(refusal(may(&world, true).unwrap_err()).breaches[0].rule, "grants.binds");
     // As 0.2 took it.
     world.done(declare(true));
-    assert_eq!(world.store.out_of_policy(&[], false)[0].0, "cron sync");
+    assert_eq!(world.store.out_of_policy(&[], false)[0].0, SubjectKind::Cron.named("sync"));
     assert_eq!((may(&world, false), may(&world, true)), (Ok(()), Ok(())));
 }
 
@@ -190,13 +192,13 @@ fn a_cron_is_judged_when_it_is_set_and_at_each_of_its_times_by_its_own_name() {
     assert!(refusal(world.refused(by_hand.clone())).what.contains("may not run job \"sync\""));
     let cron = |world: &World| world.store.cron(CronId(5)).expect("the cron").clone();
     let due = ClusterTime(world.now.0 + 1);
-    let step = CronStep::Start { job: ServiceId(8), replaces: Vec::new(), message: String::new() };
+    let step = CronStep::Start { job: ServiceId(8), replaces: Vec::new(), message: Message::NONE };
     let (cron_id, expected) = (CronId(5), cron(&world).generation);
     world
         .decide(Decision::RunCron { cron: cron_id, expected, due, next: None, step })
         .expect("its time has come");
     let run = cron(&world).runs.pop().expect("a run");
-    assert!(run.state == RunState::Failed && run.message.contains("require.digest"), "{run:?}");
+    assert!(run.state == RunState::Failed && run.message.as_str().contains("require.digest"), "{run:?}");
     let mut other = declare(false);
     if let Command::SetCron { spec, .. } = &mut other {
         Arc::make_mut(spec).schedule = "@hourly".into();

@@ -6,6 +6,7 @@ use crate::common::{SERVICE, World, observed, spec};
 use model::{
     command::{Answer, Command, Decision, Rejection},
     id::{Generation, ServiceId},
+    message,
     service::{ImagePin, Mode, RolloutState, TemplateVersion},
     task::TaskState,
 };
@@ -140,7 +141,7 @@ fn an_automatic_rollback_cannot_be_undone_by_a_hasty_one() {
     world.refused(Command::RollbackService { id: SERVICE, to: None, note: Default::default() });
     world.update(spec("web", "web:2", 3));
     let expected = world.generation();
-    let reason = "slot 2 did not become healthy".to_owned();
+    let reason = message!(LoggedError { detail: "slot 2 did not become healthy".to_owned() });
     world
         .decide(Decision::RollBack {
             service: SERVICE,

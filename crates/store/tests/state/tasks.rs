@@ -4,6 +4,7 @@ use crate::common::{SERVICE, World, create_task, observed, spec};
 use model::{
     command::{Command, Decision, Rejection},
     id::{NodeId, TaskId},
+    message,
     node::{Availability, Incarnation, NodeSpec},
     service::{Mode, Slot, TemplateVersion, UpdateOrder},
     task::{Attempt, DesiredState, Health, MAX_ATTEMPTS_KEPT, Observed, PendingReason, TaskState},
@@ -90,7 +91,7 @@ fn a_stop_of_an_older_log_which_names_no_service_is_applied() {
         service: None,
         keeps: None,
         node: None,
-        reason: "scaled away".into(),
+        reason: message!(LoggedError { detail: "scaled away" }),
     };
     world.decide(old).expect("as it was applied then");
     assert!(!world.task(11).is_active());
@@ -110,7 +111,7 @@ fn a_task_whose_node_was_drained_and_activated_at_once_goes_on() {
         service: None,
         keeps: None,
         node: world.store.node(NodeId(1)).map(|node| node.generation),
-        reason: "node h1 is drained".into(),
+        reason: message!(LoggedError { detail: "node h1 is drained" }),
     };
     set(&mut world, Availability::Drain);
     let decided = stop(&world);
@@ -167,7 +168,7 @@ fn of_two_in_a_slot_one_goes_on_although_each_was_to_be_kept_in_place_of_the_oth
     world.decide(beside).expect("a second one beside it");
     let stop = |world: &World, id: u64, kept: u64| {
         let expected = world.task(id).generation;
-        let (keeps, reason) = (Some(TaskId(kept)), "replaced".into());
+        let (keeps, reason) = (Some(TaskId(kept)), message!(LoggedError { detail: "replaced" }));
         Decision::StopTask { id: TaskId(id), expected, service: None, keeps, node: None, reason }
     };
     let (older, newer) = (stop(&world, 11, 12), stop(&world, 12, 11));
@@ -217,7 +218,7 @@ fn a_pending_task_waits_with_a_reason_until_it_gets_a_node_for_good() {
     let mut world = world();
     world.fill(11, 1, None).expect("pending");
     assert_eq!(world.store.pending_tasks().map(|task| task.id).collect::<Vec<_>>(), [TaskId(11)]);
-    let reason = PendingReason { message: "no node has 64 GiB".into(), nodes: 2, filters: vec![] };
+    let reason = PendingReason { message: message!(NoRoom { nodes: 2 }), nodes: 2, filters: vec![] };
     let expected = world.task(11).generation;
     world
         .decide(Decision::ExplainPending { id: TaskId(11), expected, reason: reason.clone() })
@@ -258,7 +259,7 @@ fn device_of_a_task_is_nobody_elses_until_its_container_is_gone() {
     let refused = world.decide(with_gpu(13, 3, 1)).expect_err("taken");
     assert!(refused.to_string().contains("site.org/gpu=0"), "{refused}");
     let expected = world.task(11).generation;
-    let reason = "its node is gone".to_owned();
+    let reason = message!(LoggedError { detail: "its node is gone".to_owned() });
     world.decide(Decision::LoseTask { id: TaskId(11), expected, reason }).expect("ended");
     world.decide(with_gpu(13, 3, 1)).expect("free again");
     world.store.check().expect("consistent");
@@ -270,7 +271,7 @@ fn a_task_that_waits_for_a_node_ends_at_once_when_it_is_stopped() {
     world.fill(11, 1, None).expect("pending");
     world.stop(11);
     assert_eq!(world.task(11).observed.state, TaskState::Stopped);
-    assert_eq!(world.task(11).observed.message, "scaled away");
+    assert_eq!(world.task(11).observed.message.as_str(), "scaled away");
     world.reap(11).expect("it has ended");
 }
 
@@ -337,7 +338,8 @@ fn health_is_dated_from_the_moment_it_began_for_this_attempt() {
     assert_eq!(world.task(11).healthy_since, None);
     let began = world.now;
     world.report(11, with(Health::Healthy, 1));
-    let again = Observed { message: "still well".into(), ..with(Health::Healthy, 1) };
+    let again =
+        Observed { message: message!(LoggedError { detail: "still well" }), ..with(Health::Healthy, 1) };
     world.report(11, again);
     assert_eq!(world.task(11).healthy_since, Some(began));
     world.report(11, with(Health::Unhealthy, 1));
@@ -354,9 +356,16 @@ fn what_an_agent_says_is_cut_to_a_size() {
     world.fill(11, 1, Some(1)).expect("fills");
     let attempts = (1..=20).map(|number| Attempt { number, ..Attempt::default() }).collect();
     let message = "é".repeat(5_000);
-    world.report(11, Observed { message, attempts, ..observed(TaskState::CrashLoop, 20) });
+    world.report(
+        11,
+        Observed {
+            message: message!(LoggedError { detail: message }),
+            attempts,
+            ..observed(TaskState::CrashLoop, 20)
+        },
+    );
     let kept = &world.task(11).observed;
-    assert!(kept.message.len() <= 512 && kept.message.starts_with("éé"));
+    assert!(kept.message.as_str().len() <= 512 && kept.message.as_str().starts_with("éé"));
     assert_eq!(kept.attempts.len(), MAX_ATTEMPTS_KEPT);
     assert_eq!(kept.attempts.last().map(|attempt| attempt.number), Some(20));
 }
@@ -381,7 +390,11 @@ fn a_lost_task_is_never_heard_of_again() {
     let mut world = world();
     world.fill(11, 1, Some(1)).expect("fills");
     let expected = world.task(11).generation;
-    let lose = |expected| Decision::LoseTask { id: TaskId(11), expected, reason: "its disk burned".into() };
+    let lose = |expected| Decision::LoseTask {
+        id: TaskId(11),
+        expected,
+        reason: message!(LoggedError { detail: "its disk burned" }),
+    };
     world.decide(lose(expected)).expect("lost");
     assert_eq!(world.task(11).observed.state, TaskState::Lost);
     let expected = world.task(11).generation;

@@ -9,6 +9,7 @@ use model::{
     id::{ServiceId, UserId},
     identity::Identity,
     login::{LogIn, LoginMethodSpec, Provider, RoleRule},
+    status::ReasonCode,
 };
 
 const ANN: UserId = UserId(71);
@@ -84,7 +85,7 @@ fn a_disabled_user_is_refused_until_it_is_enabled() {
     };
     world.done(disable(true));
     assert!(
-        matches!(asked_by(&mut world, ann(), 1, "no"), Err(Rejection::Unwelcome(why)) if why.contains("disabled"))
+        matches!(asked_by(&mut world, ann(), 1, "no"), Err(Rejection::Unwelcome(why)) if why.as_str().contains("disabled"))
     );
     world.done(disable(false));
     assert!(asked_by(&mut world, ann(), 1, "yes").is_ok());
@@ -143,7 +144,9 @@ fn whoever_logs_in_again_is_the_same_user_with_the_roles_of_today() {
     assert_eq!((user.spec.name.as_str(), user.spec.roles.len()), ("ldap:ann", 1));
     assert_eq!(user.spec.roles[0], UserRole::Viewer);
     let thief = log_in(&world, 3, "uid=eve", "ldap:ann", "viewer");
-    assert!(matches!(world.refused(thief), Rejection::Conflict(why) if why.contains("somebody else")));
+    assert!(
+        matches!(world.refused(thief), Rejection::Conflict(why) if why.as_str().contains("somebody else"))
+    );
     let roles = UserChange { roles: Some(vec![UserRole::Admin]), ..UserChange::default() };
     assert!(matches!(
         world.refused(Command::UpdateUser { id: UserId(1), change: roles }),
@@ -169,7 +172,10 @@ fn a_disabled_user_logs_in_in_vain_and_a_login_that_is_over_lets_nobody_in() {
     let expires = world.store.user(UserId(2)).and_then(|user| user.origin.clone()).expect("a login").expires;
     assert!(world.store.welcome(&bob).is_ok());
     let over = world.store.welcome_at(&bob, expires);
-    assert!(matches!(&over, Err(Rejection::Unwelcome(why)) if why.contains("orchctl login")), "{over:?}");
+    assert!(
+        matches!(&over, Err(Rejection::Unwelcome(why)) if why.as_str().contains("orchctl login")),
+        "{over:?}"
+    );
     // Somebody else comes, long after: bob is forgotten, and ann stays out.
     let late = Entry {
         at: expires + Duration::from_secs(1),
@@ -203,7 +209,9 @@ fn users_end_with_their_login_method_and_a_proof_of_before_lets_nobody_in() {
     world.done(early.clone());
     let in_time = log_in(&world, 2, "uid=b", "ldap:b", "viewer");
     world.done(set_method(method("ldap", 30)));
-    assert!(matches!(world.refused(in_time), Rejection::Conflict(why) if why.contains("declared anew")));
+    assert!(
+        matches!(world.refused(in_time), Rejection::Conflict(why) if why.has(ReasonCode::LoginMethodChanged))
+    );
     world.done(Command::RemoveLoginMethod { name: "ldap".into() });
     assert!(world.store.user(UserId(1)).is_none() && world.store.user(ANN).is_some());
     assert!(matches!(world.refused(early), Rejection::Conflict(_)));

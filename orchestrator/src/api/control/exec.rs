@@ -12,7 +12,7 @@ use model::{
     audit::{MAX_TEXT, cut},
     exec::{Frame, MAX_FRAME, NODE_LOST, Work},
     id::NodeId,
-    request::{ApiError, ErrorCode, ExecEnd, Reply, Response as ApiResponse},
+    request::{ApiError, ExecEnd, Reply, Response as ApiResponse},
     volume::{DataTask, Snapshot},
 };
 use proto::{
@@ -124,7 +124,7 @@ impl Control {
         pieces: Streaming<ExecPiece>,
     ) -> Answers<ExecReply> {
         let ApiResponse::Exec(place) = &reply.response else {
-            return refusal(ApiError::new(ErrorCode::Internal, "a command without a place"));
+            return refusal(ApiError::internal("a command without a place"));
         };
         let (to_client, from_agent) = mpsc::channel(EXEC_FRAMES);
         let (to_agent, from_client) = mpsc::channel(EXEC_FRAMES);
@@ -311,10 +311,12 @@ mod tests {
     use std::{net::Ipv4Addr, sync::Arc};
 
     use manager_core::Event;
-    use model::id::{MemberId, TaskId};
-    use model::identity::Identity;
-    use model::request::ExecPlace;
-    use model::validate::validate_request;
+    use model::{
+        id::{MemberId, TaskId},
+        identity::Identity,
+        request::ExecPlace,
+        validate::validate_request,
+    };
     use proto::v1::{control_client::ControlClient, control_server::ControlServer};
     use rpc::{auth_backoff::AuthBackoff, local::LocalIncoming, tls::ClientTls};
     use tokio::sync::watch;

@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::stream::FuturesUnordered;
 use model::{
-    request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Response as ApiResponse},
+    request::{ApiError, Consistency, LogSource, Reply, Response as ApiResponse},
     session::LogFrame,
 };
 use proto::{
@@ -18,10 +18,9 @@ use proto::{
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
-use super::merge::Merge;
 use super::{
-    Answers, ApiRequest, Asker, Call, Control, ending, error_of, of_reply, refused_status, status_of,
-    to_reply,
+    Answers, ApiRequest, Asker, Call, Control, ending, error_of, merge::Merge, of_reply, refused_status,
+    status_of, to_reply,
 };
 use crate::streams::LogReader;
 
@@ -42,10 +41,10 @@ impl Control {
         let mut items = self.reading_logs(call).await.map_err(error_of)?;
         let plan = items.next().await.unwrap_or_else(|| Err(status_of(ending()))).map_err(error_of)?;
         let Some(Item::Plan(plan)) = plan.item else {
-            return Err(ApiError::new(ErrorCode::Internal, "logs without a plan"));
+            return Err(ApiError::internal("logs without a plan"));
         };
         let ApiResponse::LogPlan(sources) = of_reply(plan)?.response else {
-            return Err(ApiError::new(ErrorCode::Internal, "logs without a plan"));
+            return Err(ApiError::internal("logs without a plan"));
         };
         let pieces = frames_or_ends(&sources, items);
         Ok((sources, pieces))

@@ -4,8 +4,8 @@
 //! admitted again.
 
 use model::{
-    obstacle::Obstacle,
     request::{ApiError, ErrorCode, Reply, Request},
+    status::ReasonCode,
 };
 
 use super::{Call, Control};
@@ -22,7 +22,7 @@ impl Control {
         let repeats = call.raw.on_behalf_of.is_empty()
             && matches!(call.request, Request::Deploy { .. } | Request::UpdateNode { .. });
         let is_stale =
-            |error: &ApiError| error.code == ErrorCode::Conflict && Obstacle::Changed.is_in(&error.message);
+            |error: &ApiError| error.code == ErrorCode::Conflict && error.has(ReasonCode::GenerationChanged);
         for _ in 1..ATTEMPTS {
             match self.once(call).await {
                 Err(error) if repeats && is_stale(&error) => {}

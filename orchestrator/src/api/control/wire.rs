@@ -2,6 +2,7 @@
 
 use model::{
     id::MemberId,
+    message,
     request::{ApiError, ErrorCode, Reply},
 };
 use proto::{
@@ -12,10 +13,7 @@ use tonic::{Code, Status};
 
 pub(super) fn unreachable_leader(member: MemberId, address: &str, status: &Status) -> ApiError {
     let why = rpc::tls::TlsError::in_chain(status).map_or(status.message().to_owned(), |e| e.to_string());
-    ApiError::new(
-        ErrorCode::Unavailable,
-        format!("the leader, manager {member} at {address}, does not answer: {why}"),
-    )
+    ApiError::new(ErrorCode::Unavailable, message!(LeaderUnreachable { member, address, detail: why }))
 }
 
 pub(super) fn malformed(error: codec::CodecError) -> Status {
@@ -25,18 +23,18 @@ pub(super) fn malformed(error: codec::CodecError) -> Status {
 /// Why a stream that was open ends.
 pub(super) fn refused_status(error: ApiError) -> Status {
     match error.code {
-        ErrorCode::Denied => Status::permission_denied(error.message),
-        ErrorCode::Unauthenticated => Status::unauthenticated(error.message),
-        _ => Status::unavailable(error.message),
+        ErrorCode::Denied => Status::permission_denied(error.to_string()),
+        ErrorCode::Unauthenticated => Status::unauthenticated(error.to_string()),
+        _ => Status::unavailable(error.to_string()),
     }
 }
 
 pub(super) fn refused(error: ApiError) -> Status {
-    Status::resource_exhausted(error.message)
+    Status::resource_exhausted(error.to_string())
 }
 
 pub(super) fn status_of(error: ApiError) -> Status {
-    Status::unavailable(error.message)
+    Status::unavailable(error.to_string())
 }
 
 pub(super) fn error_of(status: Status) -> ApiError {
@@ -48,7 +46,7 @@ pub(super) fn error_of(status: Status) -> ApiError {
         Code::Internal => ErrorCode::Internal,
         _ => ErrorCode::Unavailable,
     };
-    ApiError::new(code, status.message())
+    ApiError::new(code, message!(TransportRefused { detail: status.message() }))
 }
 
 pub(super) fn to_reply(result: Result<Reply, ApiError>) -> CallReply {
@@ -68,10 +66,10 @@ pub(super) fn weight(reply: &CallReply) -> usize {
 }
 
 pub(super) fn of_reply(reply: CallReply) -> Result<Reply, ApiError> {
-    let internal = |error: codec::CodecError| ApiError::new(ErrorCode::Internal, error.to_string());
+    let internal = |error: codec::CodecError| ApiError::internal(error.to_string());
     match reply.outcome {
         Some(Outcome::Reply(bytes)) => Reply::from_bytes(&bytes).map_err(internal),
         Some(Outcome::Error(bytes)) => Err(ApiError::from_bytes(&bytes).map_err(internal)?),
-        None => Err(ApiError::new(ErrorCode::Internal, "an empty answer")),
+        None => Err(ApiError::internal("an empty answer")),
     }
 }

@@ -23,7 +23,7 @@ use model::{
     network::Network,
     placement::Constraint,
     registry::is_named,
-    request::{ApiError, ErrorCode},
+    request::ApiError,
     route::IngressPort,
     service::{ServiceSpec, Share, UpdateOrder},
 };
@@ -130,7 +130,7 @@ pub fn change(
     after.warnings.borrow_mut().retain(|warning| !warnings.contains(warning));
     let (theirs, warnings) = after.finish(theirs)?;
     let mut spec = merge::specs(present, &base, &theirs)
-        .map_err(|error| ApiError::new(ErrorCode::Internal, format!("the changed declaration: {error}")))?;
+        .map_err(|error| ApiError::internal(format!("the changed declaration: {error}")))?;
     take_newer_versions(&given, &mut spec.template.container);
     if base.ports != theirs.ports {
         spec.ports = ports(&present.ports, &theirs.ports);

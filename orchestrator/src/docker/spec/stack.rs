@@ -3,7 +3,7 @@
 
 use model::{
     registry::is_named,
-    request::{ApiError, ErrorCode},
+    request::ApiError,
     route::IngressPort,
     service::{FailureAction, ImagePin, ServiceSpec},
     stack::DIGEST,
@@ -33,7 +33,7 @@ pub fn after_orchctl(
             "the HTTP route on port {published} would go, since docker does not read x-orch. Deploy with orchctl \
              stack deploy, or remove the port first with docker service update --publish-rm"
         );
-        return Err(ApiError::new(ErrorCode::Invalid, message));
+        return Err(ApiError::malformed(message));
     }
     // `orchctl stack drift` compares with it.
     next.labels.insert(DIGEST.to_owned(), digest.clone());

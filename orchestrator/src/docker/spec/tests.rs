@@ -407,7 +407,7 @@ fn a_stack_of_orchctl_keeps_its_routes_and_replicas_when_docker_deploys_it() {
     assert_eq!(deployed("web:1@sha256:11", ours()), Ok((true, false)));
     assert_eq!(deployed("web:1@sha256:22", ours()), Ok((false, true)));
     let refusal = deployed("web:1", ServiceSpec { ports: Vec::new(), ..ours() }).expect_err("the route");
-    assert!(refusal.message.contains("route on port 80"), "{refusal:?}");
+    assert!(refusal.message.as_str().contains("route on port 80"), "{refusal:?}");
     deployed("web:1", ServiceSpec { ports: Vec::new(), ..present.clone() }).expect("by --publish-rm");
 }
 

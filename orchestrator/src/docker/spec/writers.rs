@@ -5,9 +5,11 @@
 
 use model::{
     container::{Mount, MountSource},
+    message,
     request::ApiError,
     service::{Mode, ServiceSpec},
     stack::NAMESPACE,
+    status::Message,
 };
 
 use super::Known;
@@ -44,9 +46,9 @@ pub fn with_advice(mut error: ApiError, service: &str, has_exclusive_volume: boo
         |path: &str| path.ends_with("].shared") || [service, "update.order"].contains(&path);
     let problem = error.problems.iter_mut().rfind(|problem| is_about_writers(&problem.path));
     if let Some(problem) = problem.filter(|_| has_exclusive_volume) {
-        let advice = format!(". With docker, the service label {LABEL}=true allows several writers");
-        problem.message += &advice;
-        error.message += &advice;
+        let advised = |cause: &Message| message!(DockerSharedLabel { cause, label: LABEL });
+        problem.message = advised(&problem.message);
+        error.message = advised(&error.message);
     }
     error
 }

@@ -3,21 +3,30 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use model::id::TaskId;
-use model::node::Facts;
-use model::request::{Request, Response, TaskFilter};
-use model::session::{AgentMessage, LogFrame, LogOptions, ManagerMessage, TaskReport};
-use model::task::{Exit, TaskState};
-use proto::codec;
-use proto::v1::{DockerPush, LogPush, agents_client::AgentsClient};
+use model::{
+    id::TaskId,
+    message,
+    node::Facts,
+    request::{Request, Response, TaskFilter},
+    session::{AgentMessage, LogFrame, LogOptions, ManagerMessage, TaskReport},
+    task::{Exit, TaskState},
+};
+use proto::{
+    codec,
+    v1::{DockerPush, LogPush, agents_client::AgentsClient},
+};
 use rpc::tls::channel;
 
-use crate::client::block_on;
-use crate::trust::answer::{Answer, Verdict};
-use crate::trust::node::{Talker, facts};
-use crate::trust::site::Site;
-use crate::trust::tally::Tally;
-use crate::wait;
+use crate::{
+    client::block_on,
+    trust::{
+        answer::{Answer, Verdict},
+        node::{Talker, facts},
+        site::Site,
+        tally::Tally,
+    },
+    wait,
+};
 
 /// A revocation reaches open streams within a second; a loaded machine has more.
 const CUT: Duration = Duration::from_secs(60);
@@ -88,7 +97,8 @@ fn report(site: &Site<'_>, n1: &Talker, others: TaskId, tally: &mut Tally) -> Re
     let before = row()?;
     let mut observed = before.observed.clone();
     observed.state = TaskState::Failed;
-    observed.exit = Some(Box::new(Exit { code: 1, oom: false, message: "it burns".into() }));
+    observed.exit =
+        Some(Box::new(Exit { code: 1, oom: false, message: message!(LoggedError { detail: "it burns" }) }));
     n1.say(AgentMessage::Report(vec![TaskReport { task: others, observed }]));
     n1.catch_up(3)?;
     // Whatever a report becomes is applied before the next change of this admin.

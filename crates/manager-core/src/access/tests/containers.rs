@@ -43,7 +43,7 @@ fn without_a_grant_it_may_nothing_and_the_refusal_says_which_command_grants_it()
     let ask = |world: &World, who| decide(&world.store, &who, &Request::ListServices);
     let refusal = ask(&world, container(1, 1)).expect_err("nobody granted it");
     assert_eq!(refusal.code, ErrorCode::Denied);
-    assert!(refusal.message.ends_with("--service ispyb --grant-docker-api"), "{refusal}");
+    assert!(refusal.message.as_str().ends_with("--service ispyb --grant-docker-api"), "{refusal}");
     grant(&mut world, &["viewer"]);
     assert_eq!(ask(&world, container(1, 1)), Ok(()));
     world.apply(Command::delete(ObjectKind::Policy, "socket"));

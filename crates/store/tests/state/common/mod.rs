@@ -8,6 +8,7 @@ use model::{
     command::{Command, Decision, Entry, Rejection},
     id::{ClusterId, Generation, NodeId, RequestId, ServiceId, TaskId, TokenId},
     identity::{Identity, JoinRole},
+    message,
     node::{Facts, Incarnation, NodeSpec},
     service::{Mode, ServiceSpec, Slot, TemplateVersion},
     session::TaskReport,
@@ -103,7 +104,7 @@ impl World {
 
     pub fn down(&mut self, id: NodeId) {
         let expected = self.store.node(id).expect("a node").generation;
-        self.done(Command::NodeDown { id, expected, message: "silent".into() });
+        self.done(Command::NodeDown { id, expected, message: message!(LoggedError { detail: "silent" }) });
     }
 
     pub fn create(&mut self, spec: ServiceSpec) {
@@ -151,7 +152,7 @@ impl World {
             service,
             keeps: None,
             node: None,
-            reason: "scaled away".into(),
+            reason: message!(LoggedError { detail: "scaled away" }),
         }
     }
 

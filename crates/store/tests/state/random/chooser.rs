@@ -18,6 +18,7 @@ use model::{
     issuer::IssuerSpec,
     item::{FileMount, ItemKind, ItemSpec, NewVersion},
     login::{Directory, LogIn, LoginMethodSpec, People, Provider, RoleRule, Search},
+    message,
     network::NetworkSpec,
     node::{Availability, Incarnation, NodeClass, NodeSpec},
     policy::PolicySpec,
@@ -149,7 +150,11 @@ impl Chooser<'_> {
             22 => {
                 let id = self.node();
                 let actual = self.store.node(id).map(|node| node.generation);
-                Command::NodeDown { id, expected: self.generation(actual), message: "silent".into() }
+                Command::NodeDown {
+                    id,
+                    expected: self.generation(actual),
+                    message: message!(LoggedError { detail: "silent" }),
+                }
             }
             23..=28 => self.observe(),
             29 => Command::JoinMember {
@@ -435,20 +440,25 @@ impl Chooser<'_> {
                 let owner = self.store.task(task).and_then(|task| self.store.service(task.service));
                 let owner = owner.map(|service| service.generation);
                 let service = self.random.one_in(2).then(|| self.generation(owner));
-                let (expected, reason) = (self.generation(at), "scaled away".into());
+                let (expected, reason) =
+                    (self.generation(at), message!(LoggedError { detail: "scaled away" }));
                 let keeps = self.store.tasks().next().map(|task| task.id).filter(|_| self.random.one_in(2));
                 let on = self.store.task(task).and_then(|task| self.store.node(task.node?));
                 let on = on.map(|node| node.generation);
                 let node = self.random.one_in(4).then(|| self.generation(on));
                 Decision::StopTask { id: task, expected, service, keeps, node, reason }
             }
-            11 => Decision::LoseTask { id: task, expected: self.generation(at), reason: "gone".into() },
+            11 => Decision::LoseTask {
+                id: task,
+                expected: self.generation(at),
+                reason: message!(LoggedError { detail: "gone" }),
+            },
             12 => Decision::ReapTask { id: task, expected: self.generation(at) },
             13 => self.set_rollout(service),
             14 if self.random.one_in(2) => Decision::RollBack {
                 service,
                 expected: self.generation(service_at),
-                reason: "failed".into(),
+                reason: message!(LoggedError { detail: "failed" }),
                 keeps_secrets: true,
             },
             14 if self.random.one_in(2) => {

@@ -6,7 +6,11 @@
 //!
 //! Nothing here may change: a log must lead to the same state under every version.
 
+mod sentences;
+
 use serde::Deserialize;
+
+pub use sentences::translate;
 
 use crate::{
     audit::Origin,
