@@ -63,6 +63,13 @@ pub(crate) fn last_run<'s>(store: &'s Store, service: &Service, slot: Slot) -> O
     tasks.max_by_key(|task| (task.is_active(), task.created, task.id))
 }
 
+/// The newest task of a slot that has had a container. A later task that its node has rejected has
+/// the slot's storage, but says nothing about the paths at which the data was written.
+fn last_container<'s>(store: &'s Store, service: &Service, slot: Slot) -> Option<&'s Task> {
+    let tasks = store.tasks_of_slot(service.id, slot).filter(|task| task.has_had_container());
+    tasks.max_by_key(|task| (task.is_active(), task.created, task.id))
+}
+
 /// The newest task of a slot that has mounted a writable directory, unless that was on a network.
 fn last_run_with_directory<'s>(store: &'s Store, service: &Service, slot: Slot) -> Option<&'s Task> {
     let container = |task: &Task| service.template_of(task.template).map(|template| &template.container);
@@ -178,6 +185,9 @@ pub(crate) fn is_record(store: &Store, service: &Service, task: &Task) -> bool {
     let is_pinned = service.spec.is_pinned_by_data() && task.slot == first_slot(store, service);
     (is_it(last_run(store, service, task.slot)) && has_data(store, service, task.slot))
         || (is_pinned && is_it(last_run_with_directory(store, service, task.slot)))
+        || (is_pinned
+            && task.template != service.template
+            && is_it(last_container(store, service, task.slot)))
 }
 
 /// Whether a surplus slot lies below the only replica's slot, and that one has data. Such a slot is
@@ -287,7 +297,10 @@ pub(crate) fn inherited(store: &Store, service: &Service, task: &Task, slot: Slo
     });
     let storage = storage.unwrap_or_default();
     let is_required = service.spec.protects_local_data() && !storage.is_empty();
-    let released = last.filter(|last| last.template != task.template && service.spec.protects_local_data());
+    let written = last.filter(|_| service.spec.protects_local_data()).and_then(|last| {
+        Some(last).filter(|last| last.has_had_container()).or_else(|| last_container(store, service, slot))
+    });
+    let released = written.filter(|last| last.template != task.template);
     let previous = released.and_then(|last| previous_run(service, last));
     SlotData { storage, is_required, previous, ..SlotData::default() }
 }

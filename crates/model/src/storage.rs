@@ -250,8 +250,12 @@ impl Task {
 
     /// Whether a container of the task has run, or the task has taken over its slot's storage.
     pub fn has_run(&self) -> bool {
-        let observed = &self.observed;
-        observed.storage.is_some() || !observed.image.is_empty() || !observed.attempts.is_empty()
+        self.observed.storage.is_some() || self.has_had_container()
+    }
+
+    /// Whether a container was created for the task.
+    pub fn has_had_container(&self) -> bool {
+        !self.observed.image.is_empty() || !self.observed.attempts.is_empty()
     }
 
     /// The data that this task keeps on its node and a container of `next` would use.
