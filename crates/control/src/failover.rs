@@ -190,7 +190,7 @@ pub fn peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, Message> {
         let is_gone = store.service_by_name(owner).is_none_or(|it| it.removing);
         owner == name || (is_gone && service.spec.template.container.writes_volume(volume))
     };
-    if !self::volume(store, volume).is_some_and(|volume| is_its(&volume.spec.service)) {
+    if !store.volume(volume).is_some_and(|volume| is_its(&volume.spec.service)) {
         return Err(message!(VolumeOfOtherService { volume, service: name }));
     }
     obstacle(store, service, volume)
@@ -236,7 +236,7 @@ pub(crate) fn arriving(store: &Store) -> impl Iterator<Item = (&Service, NodeId)
         let home = store.cluster()?.settings.volume_homes.get(&known.spec.name);
         // The secondary begins anew only when its primary runs.
         let is_due = (home == Some(&moving.to) && service.spec.mode != Mode::Replicated(0))
-            && volume(store, secondary).is_some_and(|it| it.spec.outdated);
+            && store.volume(secondary).is_some_and(|it| it.spec.outdated);
         // What it needs may have to have that room first.
         let may_start = (moving.is_committed() || is_due) && needs::missing(store, service).is_none();
         // With other data it may run elsewhere, and no secondary may ever begin anew.
@@ -394,7 +394,7 @@ fn last_try(moving: &VolumeMove) -> Option<Message> {
 
 /// Whether the service is a secondary that must not start with what its home has.
 pub fn is_outdated(store: &Store, service: &Service) -> bool {
-    let is_outdated = |name| volume(store, name).is_some_and(|volume| volume.spec.outdated);
+    let is_outdated = |name| store.volume(name).is_some_and(|volume| volume.spec.outdated);
     service.spec.failover.as_ref().is_some_and(|failover| failover.to == FailoverTo::Primary)
         && service.spec.template.container.volumes().any(is_outdated)
 }
@@ -407,11 +407,7 @@ pub fn is_filling(store: &Store, service: &Service) -> bool {
 
 /// The move of a volume that is under way, or its last one.
 pub fn moving<'s>(store: &'s Store, name: &str) -> Option<&'s VolumeMove> {
-    volume(store, name)?.spec.moving.as_deref()
-}
-
-pub(crate) fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
-    store.cluster()?.volumes.iter().find(|volume| volume.spec.name == name)
+    store.volume(name)?.spec.moving.as_deref()
 }
 
 /// That a secondary is taking over, or a dump is being read; or that a service went on with other

@@ -171,7 +171,7 @@ fn inherited<'t>(
     let has_own = service.spec.template.placement.max_per_node == 1 && service.job.is_none();
     let mut own = volumes(template).filter(|volume| has_own && template.container.writes_volume(volume));
     let noted = own.find_map(|volume| {
-        let slots = &failover::volume(store, volume)?.spec.slots;
+        let slots = &store.volume(volume)?.spec.slots;
         (!slots.is_empty()).then_some((volume, slots))
     });
     let Some((volume, slots)) = noted else { return Vec::new() };

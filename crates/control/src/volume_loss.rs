@@ -92,7 +92,7 @@ fn loss(store: &Store, service: &Service, slot: Slot, volume: &str, target: Opti
     if service.spec.external_volumes.contains(volume) && target.map_or(slot != Slot::HOOK, lacks_it) {
         return Some(Loss::External);
     }
-    let spec = &failover::volume(store, volume)?.spec;
+    let spec = &store.volume(volume)?.spec;
     if store.copy_states(volume).next().is_none() {
         return is_gone(store, service, slot, spec).then_some(Loss::Everywhere);
     }
@@ -160,7 +160,7 @@ fn explain(store: &Store, service: &Service, volume: &str, loss: Loss, target: O
         message = message.and(message!(SecondaryHasVolume { secondary }).because(how));
     }
     // A dump is restored after the fresh start, by the replica.
-    let spec = failover::volume(store, volume).map(|known| &known.spec);
+    let spec = store.volume(volume).map(|known| &known.spec);
     if spec.is_some_and(|spec| spec.backed_up.is_some() && spec.hook_flag().is_empty()) {
         message = message.and(message!(RestoreBackup { volume, node }));
     }

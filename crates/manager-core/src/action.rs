@@ -13,7 +13,9 @@ use model::{
 use seal::Keyring;
 use store::Store;
 
-use crate::{backup::Backup, listing::Listing, logins::LoginQuestion, registries::RegistryQuestion};
+use crate::{
+    backup_data::Backup, listing::Listing, login_question::LoginQuestion, registry_question::RegistryQuestion,
+};
 
 /// One record of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]

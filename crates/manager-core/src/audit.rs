@@ -10,9 +10,10 @@ use std::{
 };
 
 use model::{
-    audit::{self, About, MAX_TEXT, Note, Origin, Page, Verdict},
+    audit,
+    audit::{About, MAX_TEXT, Note, Origin, Page, Verdict},
     command::Command,
-    id::{MemberId, RequestId, TokenId},
+    id::TokenId,
     identity::Identity,
     message,
     request::{ApiError, ErrorCode, Request, Response},
@@ -20,7 +21,13 @@ use model::{
 };
 use store::Store;
 
-use crate::{Manager, SpaceState, proposal::Purpose, query::Ask};
+use crate::{
+    SpaceState,
+    ask::{Ask, Asked},
+    effects::Effects,
+    proposal::{Purpose, Refused},
+    raft::Raft,
+};
 
 /// Notes of one identity at once: a person who tries, or a pipeline that waits for its turn.
 const BURST: u32 = 60;
@@ -38,13 +45,6 @@ const SUM_EVERY: Duration = Duration::from_secs(60);
 const MAX_PAGE: u64 = 256 << 10;
 /// Whoever has no supply of its own any more.
 const OTHERS: &str = "others";
-
-/// A refusal that is answered when its note is on record.
-#[derive(Debug, Clone)]
-pub(crate) struct Refused {
-    handle: u64,
-    error: ApiError,
-}
 
 #[derive(Debug, Clone, Copy)]
 struct Supply {
@@ -119,80 +119,28 @@ impl Refusals {
     }
 }
 
-/// What is told of a request that is refused.
-#[derive(Debug, Clone)]
-pub(crate) struct Asked {
-    pub(crate) handle: u64,
-    pub(crate) identity: Identity,
-    pub(crate) request_id: Option<RequestId>,
-    pub(crate) origin: Origin,
-    /// `None` for a read or a dry run, which are not recorded.
-    pub(crate) about: Option<About>,
+/// The part that records refusals in the audit log.
+#[derive(Default)]
+pub(crate) struct Audit {
+    pub(crate) refusals: Refusals,
 }
 
-impl Asked {
-    pub(crate) fn of(ask: &Ask) -> Self {
-        Self {
-            handle: ask.handle,
-            identity: ask.identity.clone(),
-            request_id: ask.request_id,
-            origin: ask.origin.clone(),
-            about: audit::about::about(&ask.request).filter(|_| !ask.is_preview),
-        }
-    }
-
-    /// What is told of somebody whom a manager refused before there was a request.
-    pub(crate) fn at(handle: u64, manager: MemberId, who: Identity, source: String) -> Self {
-        Self {
-            handle,
-            identity: who,
-            request_id: None,
-            origin: Origin::new(Some(source), None),
-            about: Some(About::new("connect", "manager", manager)),
-        }
-    }
-
-    /// The note of how it ended; `None` when there is to be none.
-    pub(crate) fn note(&self, verdict: Verdict, reason: String) -> Option<Note> {
-        let (who, origin) = (audit::holder(&self.identity), self.origin.clone());
-        let about = self.about.clone()?;
-        Some(Note { who, origin, request: self.request_id, about, verdict, reason })
-    }
-}
-
-impl Manager {
+impl Audit {
     /// Refuses a request: at once what is no decision, a read, or one too many; all else when it is on record.
-    pub(crate) fn refuse(&mut self, asked: &Asked, error: ApiError) {
+    pub(crate) fn refuse(&mut self, raft: &Raft, effects: &mut Effects, asked: &Asked, error: ApiError) {
         let verdict =
-            Verdict::of(error.code).filter(|_| self.is_serving() && self.store.audit_ends().is_some());
-        let note = verdict.and_then(|verdict| self.note_of_refusal(asked, verdict, &error));
-        let Some(note) = note else { return self.reply(asked.handle, Err(error)) };
+            Verdict::of(error.code).filter(|_| raft.is_serving() && raft.store().audit_ends().is_some());
+        let note = verdict.and_then(|verdict| note_of_refusal(raft.store(), asked, verdict, &error));
+        let Some(note) = note else { return effects.reply(asked.handle, Err(error)) };
         let room = error.code != ErrorCode::Exhausted;
-        if !self.may_note(asked, room) {
-            return self.reply(asked.handle, Err(error));
+        if !self.may_note(raft, asked, room) {
+            return effects.reply(asked.handle, Err(error));
         }
         self.refusals.waiting.push_back((note, Refused { handle: asked.handle, error }));
     }
 
-    /// What clients name by its id is noted by its name, as it is when the request is accepted.
-    fn note_of_refusal(&self, asked: &Asked, verdict: Verdict, error: &ApiError) -> Option<Note> {
-        let mut note = asked.note(verdict, audit::reason(error))?;
-        let (store, id) = (&self.store, &note.about.name);
-        let name = || match note.about.kind.as_str() {
-            "service" => Some(&store.service(id.parse().ok()?)?.spec.name),
-            "node" => Some(&store.node(id.parse().ok()?)?.facts.hostname),
-            "user" => Some(&store.user(id.parse().ok()?)?.spec.name),
-            "network" => Some(&store.network(id.parse().ok()?)?.spec.name),
-            _ => None,
-        };
-        if let Some(name) = name() {
-            note.about = About::new(&note.about.verb, &note.about.kind, name);
-        }
-        Some(note)
-    }
-
     /// Whether there may be a note of one more refusal of this holder; it is counted if not.
-    fn may_note(&mut self, asked: &Asked, room: bool) -> bool {
+    fn may_note(&mut self, raft: &Raft, asked: &Asked, room: bool) -> bool {
         let who = audit::holder(&asked.identity);
         // Strangers have no names: they are told apart by where they call from.
         let holder = match (&asked.identity, &asked.origin.source) {
@@ -201,8 +149,8 @@ impl Manager {
             }
             _ => who,
         };
-        let (now, refusals) = (self.now.mono, &mut self.refusals);
-        let room = room && self.space == SpaceState::Enough && refusals.waiting.len() < MAX_WAITING;
+        let (now, refusals) = (raft.now().mono, &mut self.refusals);
+        let room = room && raft.space() == SpaceState::Enough && refusals.waiting.len() < MAX_WAITING;
         if room && refusals.supply(&holder, now) {
             return true;
         }
@@ -212,103 +160,113 @@ impl Manager {
 
     /// What is rejected, unless it comes with a request that was done before: that of a retry finds nothing, because its first
     /// attempt removed it. Rejected, it leaves the note of the refusal.
-    pub(crate) fn probe(&mut self, asked: &Asked, error: &ApiError) -> Command {
-        if self.store.audit_ends().is_none() {
-            return Command::RevokeToken { id: TokenId(self.next_id()) };
+    pub(crate) fn probe_command(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        asked: &Asked,
+        error: &ApiError,
+    ) -> Command {
+        if raft.store().audit_ends().is_none() {
+            return Command::RevokeToken { id: TokenId(effects.next_id()) };
         }
-        let note = self.note_of_refusal(asked, Verdict::Rejected, error);
-        Command::Audit(note.filter(|_| self.may_note(asked, true)).into_iter().collect())
+        let note = note_of_refusal(raft.store(), asked, Verdict::Rejected, error);
+        Command::Audit(note.filter(|_| self.may_note(raft, asked, true)).into_iter().collect())
     }
 
     /// Writes the refusals that wait, and sums that are due: one entry at a time, so that a flood makes larger ones.
-    pub(crate) fn note_refusals(&mut self) {
+    pub(crate) fn note_refusals(&mut self, raft: &Raft, effects: &mut Effects) {
         let is_idle = self.refusals.waiting.is_empty() && self.refusals.next_deadline().is_none();
-        if is_idle || !self.may_write_notes() {
+        if is_idle || !may_write_notes(raft, effects) {
             return;
         }
-        let mut notes = self.refusals.take_sums(self.now.mono);
+        let mut notes = self.refusals.take_sums(raft.now().mono);
         let count = self.refusals.waiting.len().min(MAX_NOTES);
         let (more, refused): (Vec<_>, Vec<_>) = self.refusals.waiting.drain(..count).unzip();
         notes.extend(more);
         if !notes.is_empty() {
-            self.propose_own(Command::Audit(notes), Purpose::Note(refused));
+            effects.propose_own(Command::Audit(notes), Purpose::Note(refused));
         }
-    }
-
-    /// Not while notes are on their way: their end is an event.
-    fn may_write_notes(&self) -> bool {
-        self.store.audit_ends().is_some()
-            && self.space == SpaceState::Enough
-            && !self.proposals.any(|purpose| matches!(purpose, Purpose::Note(_)))
     }
 
     /// When sums are to be written. None while nothing can be: being woken for what has to wait is to spin.
-    pub(crate) fn sums_deadline(&self) -> Option<Instant> {
-        self.refusals.next_deadline().filter(|_| self.may_write_notes())
-    }
-
-    /// The notes are on record: their clients may hear.
-    pub(crate) fn on_noted(&mut self, refused: Vec<Refused>) {
-        for Refused { handle, error } in refused {
-            self.reply(handle, Err(error));
-        }
-    }
-
-    /// Nobody knows whether the notes are in the log: the clients ask the next leader.
-    pub(crate) fn noting_lost(&mut self, refused: Vec<Refused>, error: &ApiError) {
-        for Refused { handle, .. } in refused {
-            self.reply(handle, Err(error.clone()));
-        }
+    pub(crate) fn sums_deadline(&self, raft: &Raft, effects: &Effects) -> Option<Instant> {
+        self.refusals.next_deadline().filter(|_| may_write_notes(raft, effects))
     }
 
     /// What waits is asked again of the next leader, which refuses and records it. Sums stay: this member may lead again.
-    pub(crate) fn end_refusals(&mut self) {
+    pub(crate) fn end_refusals(&mut self, effects: &mut Effects) {
         let message = message!(LeaderChanged);
         for (_, Refused { handle, .. }) in std::mem::take(&mut self.refusals.waiting) {
-            self.reply(handle, Err(ApiError::new(ErrorCode::Unavailable, message.clone())));
+            effects.reply(handle, Err(ApiError::new(ErrorCode::Unavailable, message.clone())));
         }
     }
+}
 
-    /// The lead is handed over when it is on record who wanted it: afterwards this member writes
-    /// nothing any more. A disk that does not do its work is the reason to hand it over, and
-    /// nothing waits for it.
-    pub(crate) fn note_transfer(&mut self, asked: &Asked, to: Option<MemberId>) -> Result<(), ApiError> {
-        self.may_transfer(to)?;
-        let writes = self.space == SpaceState::Enough && !self.disks.is_doubtful(self.now.mono);
-        let recorded = self.store.audit_ends().is_some() && writes;
-        let note = asked.note(Verdict::Accepted, String::new()).filter(|_| recorded);
-        let Some(note) = note else { return self.begin_transfer(asked.handle, to) };
-        let purpose = Purpose::Transfer { handle: asked.handle, to };
-        self.propose_for(asked, Command::Audit(vec![note]), purpose)
+/// What clients name by its id is noted by its name, as it is when the request is accepted.
+fn note_of_refusal(store: &Store, asked: &Asked, verdict: Verdict, error: &ApiError) -> Option<Note> {
+    let mut note = asked.note(verdict, audit::reason(error))?;
+    let id = &note.about.name;
+    let name = || match note.about.kind.as_str() {
+        "service" => Some(&store.service(id.parse().ok()?)?.spec.name),
+        "node" => Some(&store.node(id.parse().ok()?)?.facts.hostname),
+        "user" => Some(&store.user(id.parse().ok()?)?.spec.name),
+        "network" => Some(&store.network(id.parse().ok()?)?.spec.name),
+        _ => None,
+    };
+    if let Some(name) = name() {
+        note.about = About::new(&note.about.verb, &note.about.kind, name);
     }
+    Some(note)
+}
 
-    /// The audit begins when every manager can read it: in a new cluster at once, in an old one with the last upgrade.
-    pub(crate) fn begin_audit(&mut self) {
-        if self.store.audit_ends().is_some() || self.store.cluster().is_none() {
-            return;
-        }
-        if self.all_report_own_version()
-            && !self.proposals.any(|purpose| matches!(purpose, Purpose::BeginAudit))
-        {
-            self.propose_own(Command::BeginAudit, Purpose::BeginAudit);
-        }
-    }
+/// Not while notes are on their way: their end is an event.
+fn may_write_notes(raft: &Raft, effects: &Effects) -> bool {
+    raft.store().audit_ends().is_some()
+        && raft.space() == SpaceState::Enough
+        && !effects.proposals().any(|purpose| matches!(purpose, Purpose::Note(_)))
+}
 
-    /// The records after a number, as many as fit into one answer.
-    pub(crate) fn audit_page(&self, after: u64) -> Result<Response, ApiError> {
-        let Some((anchor, head)) = self.store.audit_ends() else {
-            let message = message!(AuditNotBegun);
-            return Err(ApiError::new(ErrorCode::Conflict, message));
-        };
-        let mut room = MAX_PAGE;
-        let fits = |record: &&model::audit::Record| {
-            let left = room.checked_sub(record.size());
-            room = left.unwrap_or(0);
-            left.is_some()
-        };
-        let records = self.store.audit_after(after).take_while(fits).cloned().collect();
-        Ok(Response::Audit(Box::new(Page { anchor, head, records })))
+/// The notes are on record: their clients may hear.
+pub(crate) fn on_noted(effects: &mut Effects, refused: Vec<Refused>) {
+    for Refused { handle, error } in refused {
+        effects.reply(handle, Err(error));
     }
+}
+
+/// Nobody knows whether the notes are in the log: the clients ask the next leader.
+pub(crate) fn noting_lost(effects: &mut Effects, refused: Vec<Refused>, error: &ApiError) {
+    for Refused { handle, .. } in refused {
+        effects.reply(handle, Err(error.clone()));
+    }
+}
+
+/// The audit begins when every manager can read it: in a new cluster at once, in an old one with the last upgrade.
+pub(crate) fn begin_audit(raft: &Raft, effects: &mut Effects) {
+    if raft.store().audit_ends().is_some() || raft.store().cluster().is_none() {
+        return;
+    }
+    if raft.all_report_own_version()
+        && !effects.proposals().any(|purpose| matches!(purpose, Purpose::BeginAudit))
+    {
+        effects.propose_own(Command::BeginAudit, Purpose::BeginAudit);
+    }
+}
+
+/// The records after a number, as many as fit into one answer.
+pub(crate) fn audit_page(store: &Store, after: u64) -> Result<Response, ApiError> {
+    let Some((anchor, head)) = store.audit_ends() else {
+        let message = message!(AuditNotBegun);
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    };
+    let mut room = MAX_PAGE;
+    let fits = |record: &&model::audit::Record| {
+        let left = room.checked_sub(record.size());
+        room = left.unwrap_or(0);
+        left.is_some()
+    };
+    let records = store.audit_after(after).take_while(fits).cloned().collect();
+    Ok(Response::Audit(Box::new(Page { anchor, head, records })))
 }
 
 /// The origin with what the request itself says of it.

@@ -8,15 +8,23 @@ use std::{collections::BTreeMap, time::Duration};
 
 use control::{certificates, routes::is_ingress};
 use model::{
-    acme::{self, Certificate, Challenge, Issued, Order, Ordered, Refused},
+    acme,
+    acme::{Certificate, Challenge, Issued, Order, Ordered, Refused},
     command::Command,
     item::{ItemKind, ItemSpec},
     sealed::Clear,
     time::Instant,
 };
-use rand_chacha::rand_core::Rng as _;
+use store::Store;
 
-use crate::{Action, Manager, proposal::Purpose};
+use crate::{
+    Action,
+    effects::Effects,
+    pki::Pki,
+    proposal::Purpose,
+    raft::Raft,
+    routing::{Lead, Routing},
+};
 
 /// Bytes of a certificate with its chain and key, generously.
 const USUAL_SIZE: u32 = 16 << 10;
@@ -66,30 +74,30 @@ impl Certificates {
     }
 }
 
-impl Manager {
+impl Routing {
     /// Orders what is due.
-    pub(crate) fn order_certificates(&mut self) {
-        let (now, time) = (self.now.mono, self.cluster_time());
+    pub(crate) fn order_certificates(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
+        let store = raft.store();
+        let (now, time) = (raft.now().mono, raft.cluster_time());
         let is_due = |under_way: &Certificates| under_way.stale || under_way.at.is_some_and(|at| at <= now);
         if !self.lead.as_ref().is_some_and(|lead| is_due(&lead.certificates)) {
             return;
         }
         // What an authority issues counts against its limits, also where it cannot be kept.
-        let cannot_seal = self.is_sealing_unsure();
+        let cannot_seal = pki.is_sealing_unsure(raft);
         let Some(lead) = &mut self.lead else { return };
         let under_way = &mut lead.certificates;
         // Before what was noted last is applied, the state would have the same ordered again.
         under_way.stale =
-            cannot_seal || self.proposals.any(|purpose| matches!(purpose, Purpose::Certificate));
+            cannot_seal || effects.proposals().any(|purpose| matches!(purpose, Purpose::Certificate));
         under_way.at = None;
         if under_way.stale {
             return;
         }
-        let wanted = certificates::due(&self.store);
+        let wanted = certificates::due(store);
         let is_over = |known: &&Certificate| known.ends.max(known.due) <= time;
-        let over = self.store.certificates().iter().filter(is_over).map(|known| known.secret.clone());
-        let over: Vec<String> =
-            over.filter(|secret| self.store.certified_by(secret).next().is_none()).collect();
+        let over = store.certificates().iter().filter(is_over).map(|known| known.secret.clone());
+        let over: Vec<String> = over.filter(|secret| store.certified_by(secret).next().is_none()).collect();
         let mut orders: Vec<(Certificate, _)> = Vec::new();
         for due in wanted {
             let is_begun =
@@ -104,8 +112,8 @@ impl Manager {
             };
             // Each would open an account of its own, and some authorities take a binding only once.
             let uses_binding = spec.key_id.is_some()
-                && (self.store.item(ItemKind::Secret, &acme::account_of(&spec.name)).is_none()
-                    || !self.store.certificates().iter().any(has_ended_here));
+                && (store.item(ItemKind::Secret, &acme::account_of(&spec.name)).is_none()
+                    || !store.certificates().iter().any(has_ended_here));
             let at_once = if uses_binding { 1 } else { AT_ONCE };
             let is_busy = all.filter(|other| other.authority == spec.name).count() >= at_once;
             if is_ordered || (due.at <= time && is_busy) {
@@ -117,7 +125,7 @@ impl Manager {
                 under_way.at = Some(under_way.at.map_or(at, |known| known.min(at)));
                 continue;
             }
-            let known = self.store.certificate(&due.secret).cloned().unwrap_or_default();
+            let known = store.certificate(&due.secret).cloned().unwrap_or_default();
             let certificate = Certificate {
                 secret: due.secret,
                 hosts: due.hosts,
@@ -131,59 +139,61 @@ impl Manager {
             orders.push((certificate, due.authority.spec.clone()));
         }
         for secret in over {
-            self.propose_own(Command::ForgetCertificate { secret }, Purpose::Certificate);
+            effects.propose_own(Command::ForgetCertificate { secret }, Purpose::Certificate);
         }
         for (certificate, authority) in orders {
-            self.order(certificate, authority);
+            self.order_certificate(raft, effects, pki, certificate, authority);
         }
     }
 
-    fn order(&mut self, mut certificate: Certificate, authority: acme::AcmeSpec) {
+    fn order_certificate(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        mut certificate: Certificate,
+        authority: acme::AcmeSpec,
+    ) {
         // Authorities issue the same certificate only a few times a week.
-        let room = self.store.room_for_value(ItemKind::Secret, &certificate.secret, USUAL_SIZE);
+        let room = raft.store().room_for_value(ItemKind::Secret, &certificate.secret, USUAL_SIZE);
         let key = room
             .map_err(|why| why.to_string())
-            .and_then(|()| authority.key.as_ref().map(|name| self.secret(name)).transpose());
+            .and_then(|()| authority.key.as_ref().map(|name| pki.secret(raft, name)).transpose());
         let key = key.map_err(|why| certificate.problem = why).ok();
-        self.note(certificate.clone(), None);
+        note_certificate(effects, certificate.clone(), None);
         let Some(key) = key else { return };
-        let account = self.secret(&acme::account_of(&authority.name)).ok();
-        let (job, hosts) = (self.next_id(), certificate.hosts.clone());
+        let account = pki.secret(raft, &acme::account_of(&authority.name)).ok();
+        let (job, hosts) = (effects.next_id(), certificate.hosts.clone());
         let Some(lead) = &mut self.lead else { return };
         let order = UnderWay { certificate, challenges: Vec::new(), told_by: None };
         lead.certificates.orders.insert(job, order);
         let order = Box::new(Order { authority, key, account, hosts });
-        self.act(Action::OrderCertificate { job, order });
-    }
-
-    fn note(&mut self, certificate: Certificate, value: Option<model::item::NewVersion>) {
-        let certificate = Box::new(certificate);
-        self.propose_own(Command::NoteCertificate { certificate, value }, Purpose::Certificate);
+        effects.act(Action::OrderCertificate { job, order });
     }
 
     /// An authority is about to look for these at the hosts of an order.
-    pub(crate) fn challenged(&mut self, job: u64, challenges: Vec<Challenge>) {
-        let told_by = Some(self.now.mono + TOLD);
+    pub(crate) fn on_challenged(&mut self, raft: &Raft, job: u64, challenges: Vec<Challenge>) {
+        let told_by = Some(raft.now().mono + TOLD);
         let order = self.lead.as_mut().and_then(|lead| lead.certificates.orders.get_mut(&job));
         let Some(order) = order else { return };
         (order.challenges, order.told_by) = (challenges, told_by);
-        self.give_challenges();
+        self.give_challenges(raft.store());
     }
 
-    fn give_challenges(&mut self) {
+    fn give_challenges(&mut self, store: &Store) {
         let Some(lead) = &mut self.lead else { return };
         let all = lead.certificates.orders.values().flat_map(|order| &order.challenges).cloned().collect();
-        lead.routes.challenge(all, &self.store);
+        lead.routes.challenge(all, store);
     }
 
     /// Lets authorities look for what all nodes answer by now.
-    pub(crate) fn meet_challenges(&mut self) {
-        let now = self.now.mono;
-        let waits = |lead: &crate::lead::Lead| lead.certificates.orders.values().any(|o| o.told_by.is_some());
+    pub(crate) fn meet_challenges(&mut self, raft: &Raft, effects: &mut Effects) {
+        let now = raft.now().mono;
+        let waits = |lead: &Lead| lead.certificates.orders.values().any(|o| o.told_by.is_some());
         if !self.lead.as_ref().is_some_and(waits) {
             return;
         }
-        let are_behind = self.are_behind(is_ingress);
+        let are_behind = self.are_behind(raft.store(), is_ingress);
         let Some(lead) = &mut self.lead else { return };
         let mut met = Vec::new();
         for (job, order) in &mut lead.certificates.orders {
@@ -191,28 +201,35 @@ impl Manager {
                 met.push(*job);
             }
         }
-        met.into_iter().for_each(|job| self.act(Action::ChallengesServed { job }));
+        met.into_iter().for_each(|job| effects.act(Action::ChallengesServed { job }));
     }
 
     /// The shell has a certificate, or none.
-    pub(crate) fn certificate_ordered(&mut self, job: u64, ordered: Ordered) {
+    pub(crate) fn on_certificate_ordered(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &mut Pki,
+        job: u64,
+        ordered: Ordered,
+    ) {
         let Some(lead) = &mut self.lead else { return };
         let Some(order) = lead.certificates.orders.remove(&job) else { return };
         lead.certificates.stale = true;
-        self.give_challenges();
+        self.give_challenges(raft.store());
         let mut certificate = order.certificate;
         if let Some(account) = ordered.account {
-            self.keep_account(&certificate.authority, &account);
+            self.keep_account(raft, effects, pki, &certificate.authority, &account);
         }
-        let time = self.cluster_time();
+        let time = raft.cluster_time();
         let kept = ordered.outcome.and_then(|issued| {
-            let kept = self.next_version(&certificate.secret, &issued.value);
+            let kept = next_version(raft, pki, &certificate.secret, &issued.value);
             Ok((kept.map_err(|why| Refused { why, too_often: false })?, issued))
         });
         let version = match kept {
             Ok((version, Issued { life, ends, .. })) => {
                 // Those that came together do not end together for ever.
-                let early = life.mul_f64(f64::from(self.rng.next_u32() % 1_000) / 50_000.0);
+                let early = life.mul_f64(f64::from(effects.random() % 1_000) / 50_000.0);
                 (certificate.ends, certificate.due) = (ends, time + (life * 2 / 3).saturating_sub(early));
                 (certificate.failures, certificate.problem) = (0, String::new());
                 Some(version)
@@ -220,27 +237,29 @@ impl Manager {
             Err(Refused { why, too_often }) => {
                 let pause =
                     pause(certificate.failures).max(if too_often { TOO_OFTEN } else { Duration::ZERO });
-                let more = pause.mul_f64(f64::from(self.rng.next_u32() % 1_000) / 10_000.0);
-                self.warn(format!("{} has no new certificate: {why}", certificate.secret));
+                let more = pause.mul_f64(f64::from(effects.random() % 1_000) / 10_000.0);
+                effects.warn(format!("{} has no new certificate: {why}", certificate.secret));
                 (certificate.due, certificate.problem) = (time + pause + more, why);
                 None
             }
         };
-        self.note(certificate, version);
-    }
-
-    fn next_version(&mut self, secret: &str, value: &Clear) -> Result<model::item::NewVersion, String> {
-        let number = self.store.item(ItemKind::Secret, secret).map_or(0, |item| item.newest().number) + 1;
-        self.sealed_version(&own(secret), number, value).map_err(|error| error.to_string())
+        note_certificate(effects, certificate, version);
     }
 
     /// Without it the next order would open another one.
-    pub(crate) fn keep_account(&mut self, authority: &str, account: &Clear) {
+    pub(crate) fn keep_account(
+        &self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &mut Pki,
+        authority: &str,
+        account: &Clear,
+    ) {
         if self.lead.is_none() {
             return;
         }
         let name = acme::account_of(authority);
-        let Ok(version) = self.next_version(&name, account) else { return };
+        let Ok(version) = next_version(raft, pki, &name, account) else { return };
         let command = match version.number {
             1 => Command::CreateItem { spec: own(&name), version },
             _ => Command::UpdateItem {
@@ -251,8 +270,23 @@ impl Manager {
                 skipping: Vec::new(),
             },
         };
-        self.propose_own(command, Purpose::Nobody);
+        effects.propose_own(command, Purpose::Nobody);
     }
+}
+
+fn note_certificate(effects: &mut Effects, certificate: Certificate, value: Option<model::item::NewVersion>) {
+    let certificate = Box::new(certificate);
+    effects.propose_own(Command::NoteCertificate { certificate, value }, Purpose::Certificate);
+}
+
+fn next_version(
+    raft: &Raft,
+    pki: &mut Pki,
+    secret: &str,
+    value: &Clear,
+) -> Result<model::item::NewVersion, String> {
+    let number = raft.store().item(ItemKind::Secret, secret).map_or(0, |item| item.newest().number) + 1;
+    pki.sealed_version(raft, &own(secret), number, value).map_err(|error| error.to_string())
 }
 
 fn own(secret: &str) -> ItemSpec {

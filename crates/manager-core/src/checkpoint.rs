@@ -9,7 +9,7 @@ use proto::codec::{decode, encode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use store::Store;
 
-use crate::{Manager, restore_credentials::CredentialList, session::State};
+use crate::{agents::Agents, pki::Pki, restore_credentials::CredentialList, session::State};
 
 /// The newest event of a state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,32 +93,32 @@ impl Issuer {
     }
 }
 
-impl Manager {
+impl Agents {
     /// The parts of the current checkpoint that a session has not been sent. None during a pending
     /// restore: the next leader needs the nodes' old checkpoints too.
-    pub(crate) fn next_checkpoint(&mut self, connection: u64) -> Checkpoint {
-        if self.is_restore_pending() {
+    pub(crate) fn next_checkpoint(&mut self, store: &Store, pki: &Pki, connection: u64) -> Checkpoint {
+        if self.is_restore_pending(store) {
             return Checkpoint::default();
         }
         let is_stale = self.lead.as_ref().is_some_and(|lead| lead.restore.issuer.key.is_none());
-        let key = is_stale.then(|| self.checkpoint_key()).flatten();
+        let key = is_stale.then(|| checkpoint_key(store, pki)).flatten();
         let state = self.sessions.by_connection.get_mut(&connection).map(|session| &mut session.state);
         let (Some(lead), Some(State::Open(open))) = (&mut self.lead, state) else {
             return Checkpoint::default();
         };
         let issuer = &mut lead.restore.issuer;
         if let Some(key) = key {
-            issuer.refresh_credentials(&self.store, key);
+            issuer.refresh_credentials(store, key);
         }
-        issuer.refresh_position(&self.store);
+        issuer.refresh_position(store);
         issuer.changes_since(&mut open.checkpoint)
     }
+}
 
-    /// Derived from the CA's key and not from a data key, which the lost history may have rotated.
-    /// After a CA rotation nodes do not connect to older managers at all.
-    pub(crate) fn checkpoint_key(&self) -> Option<Clear> {
-        self.authority_key().ok().map(|key| seal::derived(key.reveal(), "node checkpoints"))
-    }
+/// Derived from the CA's key and not from a data key, which the lost history may have rotated.
+/// After a CA rotation nodes do not connect to older managers at all.
+pub(crate) fn checkpoint_key(store: &Store, pki: &Pki) -> Option<Clear> {
+    pki.authority_key(store).ok().map(|key| seal::derived(key.reveal(), "node checkpoints"))
 }
 
 fn sign(key: &Clear, value: &impl Serialize) -> Bytes {

@@ -26,7 +26,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, Manager, Persist, SpaceState};
+use crate::{Action, Persist, SpaceState, effects::Effects, raft::Raft};
 
 /// A disk that has returned nothing for so long hangs. With the pause between two tries and an
 /// election the lead is elsewhere within two seconds.
@@ -226,10 +226,10 @@ impl Disks {
     }
 }
 
-impl Manager {
-    pub(crate) fn persist(&mut self, step: Persist) {
+impl Raft {
+    pub(crate) fn persist(&mut self, effects: &mut Effects, step: Persist) {
         self.disks.given(&step, self.now.mono);
-        self.act(Action::Persist(step));
+        effects.act(Action::Persist(step));
     }
 
     /// What this manager says of its own disk.
@@ -238,17 +238,17 @@ impl Manager {
     }
 
     /// Whether the own disk has stopped answering. Nothing new is applied here meanwhile.
-    pub fn disk_hangs(&self) -> bool {
+    pub(crate) fn disk_hangs(&self) -> bool {
         self.disk_hangs_of(self.config.member)
     }
 
     /// Whether the own disk has so little room that this manager would refuse changes as leader.
-    pub fn disk_is_full(&self) -> bool {
+    pub(crate) fn disk_is_full(&self) -> bool {
         self.space != SpaceState::Enough
     }
 
     /// Looks at the own disk; gives the lead away when it does not serve and another one does.
-    pub(crate) fn tend_disk(&mut self) {
+    pub(crate) fn tend_disk(&mut self, effects: &mut Effects) {
         let now = self.now.mono;
         let trouble = self.disks.trouble(now);
         self.node.hesitate(trouble.is_some());
@@ -262,7 +262,7 @@ impl Manager {
         }
         if self.disks.outstanding().is_none() && now.since(self.disks.returned) >= TRY_EVERY {
             self.disks.trying = Some(now);
-            self.act(Action::TryDisk);
+            effects.act(Action::TryDisk);
         }
         if self.disks.is_doubtful(now) {
             self.ask_whose_disk_works();
@@ -273,7 +273,7 @@ impl Manager {
             && !self.node.is_transferring()
             && let Some(to) = self.better_disk(trouble)
         {
-            self.give_lead_away(trouble, to);
+            self.give_lead_away(effects, trouble, to);
         }
         let again = (trouble.is_some() || self.disks.asked.is_some()).then(|| now + LOOK_AGAIN);
         self.disks.wake = self.disks.due(now, true).into_iter().chain(again).min();
@@ -315,14 +315,14 @@ impl Manager {
         self.alive().into_iter().filter(fit).collect()
     }
 
-    fn give_lead_away(&mut self, trouble: DiskTrouble, to: MemberId) {
+    fn give_lead_away(&mut self, effects: &mut Effects, trouble: DiskTrouble, to: MemberId) {
         let why = trouble.words();
         if self.disks.hand_overs < HAND_OVERS {
             self.disks.hand_overs += 1;
-            self.warn(format!("this manager leads and {why}: manager {to} takes the lead"));
+            effects.warn(format!("this manager leads and {why}: manager {to} takes the lead"));
             self.node.transfer_leader(to);
         } else {
-            self.warn(format!("this manager leads and {why}: it stops to lead"));
+            effects.warn(format!("this manager leads and {why}: it stops to lead"));
             self.node.step_down();
         }
     }

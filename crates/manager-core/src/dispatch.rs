@@ -11,16 +11,15 @@ use model::{
     container::{ContainerSpec, Healthcheck},
     hook::Hook,
     id::{NodeId, ServiceId, TaskId},
-    service::{ImagePin, Rollout, RolloutState, Service, Slot},
+    service::{ImagePin, Rollout, RolloutState, Service, Slot, TemplateVersion},
     session::{Assignment, AssignmentSet, ManagerMessage, set_hash},
     task::Task,
     time::ClusterTime,
 };
-
 use planted::Bug;
 use store::Store;
 
-use crate::{Action, Manager, parts, pins::PinState, session::State};
+use crate::{Action, agents::Agents, effects::Effects, parts, pki::Pki, raft::Raft, session::State};
 
 /// What may have changed since nodes were told last.
 #[derive(Default)]
@@ -94,22 +93,52 @@ impl Shared {
     }
 }
 
-impl Manager {
-    pub(crate) fn dispatch_dirty(&mut self) {
+/// Says which image a task runs. The images part implements it.
+pub(crate) trait ImagePins {
+    /// The pin of a task's template. If it is unknown, the node at `connection` may be asked.
+    fn pin_for(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        task: &Task,
+        connection: u64,
+        fresh: bool,
+    ) -> PinState;
+
+    /// Other ids under which engines know the pinned image.
+    fn other_ids(&mut self, store: &Store, key: (ServiceId, TemplateVersion), node: NodeId) -> Vec<String>;
+}
+
+impl Agents {
+    pub(crate) fn dispatch_dirty(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        pins: &mut impl ImagePins,
+    ) {
         let Some(lead) = &mut self.lead else { return };
         let Dirty { nodes, tasks } = std::mem::take(&mut lead.dirty);
         if tasks.is_empty() {
             return;
         }
-        // A clone costs next to nothing and can be read while `self` is changed.
-        let store = self.store.clone();
         for (node, tasks) in tasks {
-            self.dispatch(&store, node, tasks, nodes.contains(&node));
+            self.dispatch(raft, effects, pki, pins, (node, tasks), nodes.contains(&node));
         }
     }
 
     /// Tells a node what is new of these tasks, or of `all` that it has or is to have.
-    fn dispatch(&mut self, store: &Store, node: NodeId, mut tasks: BTreeSet<TaskId>, all: bool) {
+    fn dispatch(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        pins: &mut impl ImagePins,
+        (node, mut tasks): (NodeId, BTreeSet<TaskId>),
+        all: bool,
+    ) {
+        let store = raft.store();
         let Some((connection, session)) = self.sessions.of_node(node) else { return };
         let State::Open(open) = &session.state else { return };
         let whole = open.whole;
@@ -123,7 +152,10 @@ impl Manager {
         }
         let (mut upsert, mut remove, mut complete) = (Vec::new(), Vec::new(), true);
         for id in tasks {
-            match store.task(id).map_or(Told::Nothing, |task| self.told_of(task, node)) {
+            match store
+                .task(id)
+                .map_or(Told::Nothing, |task| self.told_of(raft, effects, pki, pins, task, node))
+            {
                 Told::Assignment(assignment) => upsert.push(*assignment),
                 Told::Nothing => remove.push(id),
                 Told::Later => complete = false,
@@ -166,25 +198,33 @@ impl Manager {
         (open.whole, open.offered) = (false, None);
         open.fence.sequence += 1;
         let fence = open.fence;
-        let checkpoint = self.next_checkpoint(connection);
+        let checkpoint = self.next_checkpoint(raft.store(), pki, connection);
         let set = AssignmentSet { fence, base, upsert, remove, hash, part: 0, more: false, checkpoint };
-        self.send_set(connection, set);
+        self.send_set(raft, effects, connection, set);
     }
 
-    fn send_set(&mut self, connection: u64, set: AssignmentSet) {
+    fn send_set(&self, raft: &Raft, effects: &mut Effects, connection: u64, set: AssignmentSet) {
         let Some(lead) = &self.lead else { return };
         let size = |assignment: &Assignment| {
             let shared = lead.containers.get(&(assignment.service, assignment.template));
             shared.map_or(0, |shared| shared.size) + parts::size_beside_container(assignment)
         };
-        for part in parts::split(set, self.config.knobs.assignment_part, size) {
-            self.act(Action::SendAgent { connection, message: ManagerMessage::Assign(part) });
+        for part in parts::split(set, raft.config().knobs.assignment_part, size) {
+            effects.act(Action::SendAgent { connection, message: ManagerMessage::Assign(part) });
         }
     }
 
     /// A task that ended stays only while the agent itself knows how: told to one that does not, it
     /// would run again.
-    fn told_of(&mut self, task: &Task, node: NodeId) -> Told {
+    fn told_of(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        pins: &mut impl ImagePins,
+        task: &Task,
+        node: NodeId,
+    ) -> Told {
         let Some((connection, session)) = self.sessions.of_node(node) else { return Told::Nothing };
         let known = session.known.contains(&task.id);
         let sent = matches!(&session.state, State::Open(open) if open.sent.hashes.contains_key(&task.id));
@@ -193,20 +233,30 @@ impl Manager {
         if !kept {
             return Told::Nothing;
         }
-        let PinState::Known(pin) = self.pin_for(task, connection, fresh) else { return Told::Later };
-        let Some(mut assignment) = self.assignment(task, node, pin) else { return Told::Nothing };
+        let PinState::Known(pin) = pins.pin_for(raft, effects, pki, task, connection, fresh) else {
+            return Told::Later;
+        };
+        let Some(mut assignment) = self.assignment_of(raft.store(), task, node, pin) else {
+            return Told::Nothing;
+        };
         if fresh {
-            assignment.ids = self.other_ids((task.service, task.template), node);
+            assignment.ids = pins.other_ids(raft.store(), (task.service, task.template), node);
         }
         Told::Assignment(Box::new(assignment))
     }
 
-    fn assignment(&mut self, task: &Task, node: NodeId, pin: Option<ImagePin>) -> Option<Assignment> {
-        let service = self.store.service(task.service)?;
+    fn assignment_of(
+        &mut self,
+        store: &Store,
+        task: &Task,
+        node: NodeId,
+        pin: Option<ImagePin>,
+    ) -> Option<Assignment> {
+        let service = store.service(task.service)?;
         let template = service.template_of(task.template)?;
         let containers = &mut self.lead.as_mut()?.containers;
         let shared = containers.entry((task.service, task.template));
-        let shared = shared.or_insert_with(|| Shared::new(&self.store, service, template.container.clone()));
+        let shared = shared.or_insert_with(|| Shared::new(store, service, template.container.clone()));
         let previous_image = shared.previous_image.clone();
         let hook = service.hook_of(task.template).filter(|_| task.slot == Slot::HOOK);
         let (container, restart) = match hook {
@@ -228,7 +278,7 @@ impl Manager {
                 || task.is_unconfirmed(service)
                 || service.rollout.as_ref().is_some_and(is_paused)
         };
-        let restored = self.store.cluster().and_then(|cluster| cluster.restored);
+        let restored = store.cluster().and_then(|cluster| cluster.restored);
         Some(Assignment {
             task: task.id,
             service: service.id,
@@ -243,15 +293,23 @@ impl Manager {
                 Slot::HOOK => task.created < at,
                 _ => is_replica && is_restored(at),
             }),
-            required_volumes: control::required_volumes(&self.store, task),
+            required_volumes: control::required_volumes(store, task),
             pin,
             previous_image,
             ids: Vec::new(),
-            registry: self.store.default_registry(),
+            registry: store.default_registry(),
             devices: task.devices.clone(),
-            data: control::slot_data(&self.store, service, task),
+            data: control::slot_data(store, service, task),
             node,
-            node_name: self.store.node(node)?.facts.hostname.clone(),
+            node_name: store.node(node)?.facts.hostname.clone(),
         })
     }
+}
+
+/// What an assignment can say of its image.
+pub(crate) enum PinState {
+    /// This.
+    Known(Option<ImagePin>),
+    /// Wait for the answer.
+    Asked,
 }

@@ -16,8 +16,8 @@ use model::{
 
 use crate::{
     action::{LogRecord, SnapshotBlob},
-    logins::LoginAnswer,
-    registries::RegistryAnswer,
+    login_question::LoginAnswer,
+    registry_question::RegistryAnswer,
 };
 
 /// How much room the disk of the log has.

@@ -8,7 +8,7 @@ use std::{
 
 use model::{command::Command, external::address_of, time::Instant};
 
-use crate::{Action, Manager, proposal::Purpose};
+use crate::{Action, effects::Effects, proposal::Purpose, raft::Raft, routing::Routing};
 
 /// From one look to the next at an address that can be reached.
 const WELL: Duration = Duration::from_secs(5);
@@ -38,15 +38,15 @@ impl Externals {
     }
 }
 
-impl Manager {
+impl Routing {
     /// Connects to what is due.
-    pub(crate) fn look_at_externals(&mut self) {
-        let now = self.now.mono;
+    pub(crate) fn look_at_externals(&mut self, raft: &Raft, effects: &mut Effects) {
+        let now = raft.now().mono;
         let Some(lead) = &mut self.lead else { return };
         let looks = &mut lead.externals.looks;
         if now.since(lead.externals.listed) >= AWAY {
             lead.externals.listed = now;
-            let needs = self.store.services().flat_map(|service| &service.spec.needs);
+            let needs = raft.store().services().flat_map(|service| &service.spec.needs);
             let wanted: BTreeSet<&str> = needs.filter_map(|need| address_of(need)).collect();
             looks.retain(|address, _| wanted.contains(address.as_str()));
             for address in wanted {
@@ -61,12 +61,18 @@ impl Manager {
                 address.clone()
             })
             .collect();
-        due.into_iter().for_each(|address| self.act(Action::Connect { address }));
+        due.into_iter().for_each(|address| effects.act(Action::Connect { address }));
     }
 
     /// The shell has connected to an address, or could not.
-    pub(crate) fn connected(&mut self, address: String, outcome: Result<(), String>) {
-        let now = self.now.mono;
+    pub(crate) fn on_external_checked(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        address: String,
+        outcome: Result<(), String>,
+    ) {
+        let now = raft.now().mono;
         let Some(look) = self.lead.as_mut().and_then(|lead| lead.externals.looks.get_mut(&address)) else {
             return;
         };
@@ -74,10 +80,10 @@ impl Manager {
         look.at = Some(now + if outcome.is_ok() { WELL } else { AWAY });
         let is_sure = outcome.is_ok() || look.failures >= FAILURES;
         let problem = outcome.err().unwrap_or_default();
-        let known = self.store.external(&address);
+        let known = raft.store().external(&address);
         let is_known = known.is_some_and(|known| known.problem.is_empty() == problem.is_empty());
         if is_sure && !is_known {
-            self.propose_own(Command::NoteExternal { address, problem }, Purpose::Nobody);
+            effects.propose_own(Command::NoteExternal { address, problem }, Purpose::Nobody);
         }
     }
 }

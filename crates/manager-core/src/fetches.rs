@@ -10,14 +10,14 @@ use model::{
     container::ContainerSpec,
     hash::Fnv,
     id::{NodeId, TaskId},
-    message,
     registry::names_contents,
     session::{FetchWish, ManagerMessage},
-    status::Message,
 };
 use store::Store;
 
-use crate::{Action, Manager, pins::PinState, session::State};
+use crate::{
+    Action, agents::Agents, dispatch::PinState, effects::Effects, images::Images, pki::Pki, raft::Raft,
+};
 
 /// What nodes were told.
 #[derive(Default)]
@@ -26,12 +26,17 @@ pub(crate) struct Told {
     nodes: BTreeMap<NodeId, (u64, BTreeMap<TaskId, Fetch>)>,
 }
 
-impl Manager {
+impl Images {
     /// Sends every node that is to fetch something else than it was told its list.
-    pub(crate) fn dispatch_fetches(&mut self) {
-        let Some(lead) = &mut self.lead else { return };
-        let mut open = lead.control.fetches().open(&self.store);
-        open.extend(lead.volume_moves.fetches());
+    pub(crate) fn dispatch_fetches(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        agents: &Agents,
+        open: Vec<Fetch>,
+    ) {
+        let Some(lead) = &self.lead else { return };
         if open.is_empty() && lead.fetches.nodes.is_empty() {
             return;
         }
@@ -41,22 +46,32 @@ impl Manager {
         }
         let told: Vec<NodeId> = lead.fetches.nodes.keys().copied().collect();
         for node in wanted.keys().copied().chain(told).collect::<BTreeSet<_>>() {
-            self.tell_fetches(node, wanted.remove(&node).unwrap_or_default());
+            self.tell_fetches(raft, effects, pki, agents, node, wanted.remove(&node).unwrap_or_default());
         }
     }
 
-    fn tell_fetches(&mut self, node: NodeId, mut wanted: BTreeMap<TaskId, Fetch>) {
-        let Some((connection, session)) = self.sessions.of_node(node) else {
+    fn tell_fetches(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        agents: &Agents,
+        node: NodeId,
+        mut wanted: BTreeMap<TaskId, Fetch>,
+    ) {
+        let Some(connection) = agents.latest_connection(node) else {
             // It is told in its next session, if the rollout still waits for it.
             self.lead.iter_mut().for_each(|lead| drop(lead.fetches.nodes.remove(&node)));
             return;
         };
-        if !matches!(session.state, State::Open(_)) || self.has_list(node, connection, &wanted) {
+        if agents.connection_of(Some(node)).is_none()
+            || self.has_list(raft.store(), node, connection, &wanted)
+        {
             return;
         }
         let mut wishes = Vec::new();
         for (name, fetch) in wanted.clone() {
-            match self.fetch_wish(name, &fetch, connection) {
+            match self.fetch_wish(raft, effects, pki, name, &fetch, connection) {
                 Some(wish) => wishes.push(wish),
                 None => drop(wanted.remove(&name)),
             }
@@ -71,65 +86,64 @@ impl Manager {
         } else if !knew {
             return;
         }
-        self.act(Action::SendAgent { connection, message: ManagerMessage::Fetch(wishes) });
+        effects.act(Action::SendAgent { connection, message: ManagerMessage::Fetch(wishes) });
     }
 
     /// Whether a node was told just these, and none has a tag that may have to be asked for again.
-    fn has_list(&self, node: NodeId, connection: u64, wanted: &BTreeMap<TaskId, Fetch>) -> bool {
+    fn has_list(
+        &self,
+        store: &Store,
+        node: NodeId,
+        connection: u64,
+        wanted: &BTreeMap<TaskId, Fetch>,
+    ) -> bool {
         let is_pinned = |fetch: &Fetch| {
-            let service = self.store.service(fetch.service);
+            let service = store.service(fetch.service);
             let has_pin = service.is_some_and(|service| service.pins.contains_key(&fetch.template));
-            container(&self.store, fetch).is_some_and(|spec| has_pin || names_contents(&spec.image))
+            container(store, fetch).is_some_and(|spec| has_pin || names_contents(&spec.image))
         };
         let told = self.lead.as_ref().and_then(|lead| lead.fetches.nodes.get(&node));
         told.is_some_and(|(on, told)| *on == connection && told == wanted) && wanted.values().all(is_pinned)
     }
 
     /// `None` while it is not known what its tag means.
-    fn fetch_wish(&mut self, name: TaskId, fetch: &Fetch, connection: u64) -> Option<FetchWish> {
-        let PinState::Known(pin) = self.pin_of((fetch.service, fetch.template), connection, false) else {
+    fn fetch_wish(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        name: TaskId,
+        fetch: &Fetch,
+        connection: u64,
+    ) -> Option<FetchWish> {
+        let store = raft.store();
+        let PinState::Known(pin) =
+            self.pin_of(raft, effects, pki, (fetch.service, fetch.template), connection, false)
+        else {
             return None;
         };
-        let container = container(&self.store, fetch)?;
+        let container = container(store, fetch)?;
         let (image, pull) = (container.image.clone(), container.pull);
-        let registry = self.store.default_registry();
-        let ids = self.other_ids((fetch.service, fetch.template), fetch.node);
-        let binds = fetch.binds(&self.store).into_iter().map(str::to_owned).collect();
+        let registry = store.default_registry();
+        let ids = self.ids_of_pin(store, (fetch.service, fetch.template), fetch.node);
+        let binds = fetch.binds(store).into_iter().map(str::to_owned).collect();
         Some(FetchWish { fetch: name, service: fetch.service, image, pull, pin, ids, registry, binds })
     }
 
-    pub(crate) fn on_fetched(&mut self, node: NodeId, fetch: TaskId, outcome: Result<(), Message>) {
-        let Some(lead) = &self.lead else { return };
-        let told = lead.fetches.nodes.get(&node).and_then(|(_, fetches)| fetches.get(&fetch).copied());
-        if let Some(fetch) = told {
-            self.fetch_settled(fetch, outcome);
-        }
-    }
-
-    /// A try failed, and another one follows.
-    pub(crate) fn on_fetch_delayed(&mut self, node: NodeId, fetch: TaskId, why: String) {
-        let Some(lead) = &mut self.lead else { return };
-        let told = lead.fetches.nodes.get(&node).and_then(|(_, fetches)| fetches.get(&fetch).copied());
-        if let Some(fetch) = told {
-            lead.volume_moves.fetch_delayed(&fetch, &why);
-            lead.control.fetches().delayed(fetch, message!(FetchError { detail: why }));
-            lead.look_at(fetch.service);
-        }
-    }
-
-    fn fetch_settled(&mut self, fetch: Fetch, outcome: Result<(), Message>) {
-        let now = self.stamps.peek(self.now);
-        if let Some(lead) = &mut self.lead {
-            lead.volume_moves.fetched(&fetch, &outcome, self.now.mono);
-            lead.control.fetches().settled(fetch, outcome.map(|()| now));
-            lead.look_at(fetch.service);
-        }
+    /// The fetch that a node was told under this name.
+    pub(crate) fn told_fetch(&self, node: NodeId, name: TaskId) -> Option<Fetch> {
+        self.lead.as_ref()?.fetches.nodes.get(&node)?.1.get(&name).copied()
     }
 
     /// What a node was told to fetch under this name, while its template is kept.
-    pub(crate) fn fetched(&self, node: NodeId, fetch: TaskId) -> Option<&Fetch> {
+    pub(crate) fn open_fetch<'s>(
+        &'s self,
+        store: &'s Store,
+        node: NodeId,
+        fetch: TaskId,
+    ) -> Option<&'s Fetch> {
         let (_, fetches) = self.lead.as_ref()?.fetches.nodes.get(&node)?;
-        fetches.get(&fetch).filter(|fetch| container(&self.store, fetch).is_some())
+        fetches.get(&fetch).filter(|fetch| container(store, fetch).is_some())
     }
 }
 

@@ -9,12 +9,13 @@ use model::{
     sealed::Clear,
     session::{FileAnswer, ManagerMessage, PortCertificate},
     task::Task,
-    template::{self, Piece, Value},
+    template,
+    template::{Piece, Value},
 };
 use planted::Bug;
 use seal::SealError;
 
-use crate::{Action, Manager, parts};
+use crate::{Action, effects::Effects, parts, pki::Pki, raft::Raft};
 
 /// Bytes of one file with its placeholders filled in.
 const MAX_FILLED: usize = 1 << 20;
@@ -35,70 +36,84 @@ impl From<SealError> for Lack {
     }
 }
 
-impl Manager {
-    pub(crate) fn on_file_wish(&mut self, connection: u64, node: NodeId, id: TaskId) {
-        let own = |task: &&Task| task.node == Some(node) && task.may_have_container();
-        let task = self.store.task(id).filter(own).filter(|task| task.desired.has_container());
-        // What is not its own, or not any more, a node hears nothing about.
-        let Some(task) = task.cloned() else { return };
-        let answers = match self.files_of(&task) {
-            Ok(files) => self.in_parts(files),
-            Err(Lack::NotYet(why)) => vec![FileAnswer::NotYet(why)],
-            Err(Lack::Never(why)) => vec![FileAnswer::Never(why)],
-        };
-        for answer in answers {
-            self.act(Action::SendAgent { connection, message: ManagerMessage::Files { task: id, answer } });
-        }
+pub(crate) fn on_file_wish(
+    raft: &Raft,
+    effects: &mut Effects,
+    pki: &Pki,
+    connection: u64,
+    node: NodeId,
+    id: TaskId,
+) {
+    let own = |task: &&Task| task.node == Some(node) && task.may_have_container();
+    let task = raft.store().task(id).filter(own).filter(|task| task.desired.has_container());
+    // What is not its own, or not any more, a node hears nothing about.
+    let Some(task) = task.cloned() else { return };
+    let answers = match files_of(raft, pki, &task) {
+        Ok(files) => in_parts(raft, files),
+        Err(Lack::NotYet(why)) => vec![FileAnswer::NotYet(why)],
+        Err(Lack::Never(why)) => vec![FileAnswer::Never(why)],
+    };
+    for answer in answers {
+        effects.act(Action::SendAgent { connection, message: ManagerMessage::Files { task: id, answer } });
     }
+}
 
-    /// What another node serves, or nobody any more, a node hears nothing about.
-    pub(crate) fn on_certificate_wish(&mut self, connection: u64, node: NodeId, secret: String) {
-        let answers = self.store.node(node).is_some_and(is_ingress);
-        // One that the managers ordered may stand in for the next one of a port.
-        let is_ordered = self.store.certificate(&secret).is_some();
-        if !answers || (!is_ordered && self.store.certified_by(&secret).next().is_none()) {
-            return;
-        }
-        let Some(item) = self.store.item(ItemKind::Secret, &secret) else { return };
-        let version = item.newest().number;
-        let value = self.unseal(item, version).map_err(|error| error.to_string());
-        let answer = value.map(|value| PortCertificate { version, value });
-        self.act(Action::SendAgent { connection, message: ManagerMessage::Certificate { secret, answer } });
+/// What another node serves, or nobody any more, a node hears nothing about.
+pub(crate) fn on_certificate_wish(
+    raft: &Raft,
+    effects: &mut Effects,
+    pki: &Pki,
+    connection: u64,
+    node: NodeId,
+    secret: String,
+) {
+    let store = raft.store();
+    let answers = store.node(node).is_some_and(is_ingress);
+    // One that the managers ordered may stand in for the next one of a port.
+    let is_ordered = store.certificate(&secret).is_some();
+    if !answers || (!is_ordered && store.certified_by(&secret).next().is_none()) {
+        return;
     }
+    let Some(item) = store.item(ItemKind::Secret, &secret) else { return };
+    let version = item.newest().number;
+    let value = pki.unseal(raft, item, version).map_err(|error| error.to_string());
+    let answer = value.map(|value| PortCertificate { version, value });
+    effects.act(Action::SendAgent { connection, message: ManagerMessage::Certificate { secret, answer } });
+}
 
-    fn in_parts(&self, files: Vec<TaskFile>) -> Vec<FileAnswer> {
-        let groups = parts::groups(files, self.config.knobs.assignment_part, |file| FIXED + file.value.len());
-        let last = groups.len().saturating_sub(1);
-        let part = |(index, files)| FileAnswer::Some { files, more: index < last };
-        groups.into_iter().enumerate().map(part).collect()
-    }
+fn in_parts(raft: &Raft, files: Vec<TaskFile>) -> Vec<FileAnswer> {
+    let groups = parts::groups(files, raft.config().knobs.assignment_part, |file| FIXED + file.value.len());
+    let last = groups.len().saturating_sub(1);
+    let part = |(index, files)| FileAnswer::Some { files, more: index < last };
+    groups.into_iter().enumerate().map(part).collect()
+}
 
-    fn files_of(&self, task: &Task) -> Result<Vec<TaskFile>, Lack> {
-        let gone = || Lack::NotYet("its service has just changed".into());
-        let service = self.store.service(task.service).ok_or_else(gone)?;
-        let container = &service.template_of(task.template).ok_or_else(gone)?.container;
-        let node = task.node.and_then(|node| self.store.node(node)).ok_or_else(gone)?;
-        let mut files = Vec::new();
-        for (place, (kind, mount)) in container.files().enumerate() {
-            let item = self.store.item(kind, &mount.name).ok_or_else(gone)?;
-            let mut value = self.unseal(item, mount.version.unwrap_or_default())?;
-            if item.spec.template {
-                let secret = |name: &str| {
-                    let number = container.mounts_item(ItemKind::Secret, name).next().ok_or_else(gone)?;
-                    Ok(self.unseal(self.store.item(ItemKind::Secret, name).ok_or_else(gone)?, number)?)
-                };
-                let filled = fill(&value, task, (&service.spec.name, node), secret);
-                value = filled.map_err(|lack| lack.of(&mount.name))?;
-            }
-            files.push(TaskFile { place: u32::try_from(place).unwrap_or(u32::MAX), value });
+fn files_of(raft: &Raft, pki: &Pki, task: &Task) -> Result<Vec<TaskFile>, Lack> {
+    let store = raft.store();
+    let gone = || Lack::NotYet("its service has just changed".into());
+    let service = store.service(task.service).ok_or_else(gone)?;
+    let container = &service.template_of(task.template).ok_or_else(gone)?.container;
+    let node = task.node.and_then(|node| store.node(node)).ok_or_else(gone)?;
+    let mut files = Vec::new();
+    for (place, (kind, mount)) in container.files().enumerate() {
+        let item = store.item(kind, &mount.name).ok_or_else(gone)?;
+        let mut value = pki.unseal(raft, item, mount.version.unwrap_or_default())?;
+        if item.spec.template {
+            let secret = |name: &str| {
+                let number = container.mounts_item(ItemKind::Secret, name).next().ok_or_else(gone)?;
+                Ok(pki.unseal(raft, store.item(ItemKind::Secret, name).ok_or_else(gone)?, number)?)
+            };
+            let filled = fill(&value, task, (&service.spec.name, node), secret);
+            value = filled.map_err(|lack| lack.of(&mount.name))?;
         }
-        if planted::is(Bug::EveryonesSecrets) {
-            let others = self.store.items().filter(|item| item.spec.kind == ItemKind::Secret);
-            let values = others.filter_map(|item| self.unseal(item, item.newest().number).ok());
-            files.extend(values.map(|value| TaskFile { place: u32::MAX, value }));
-        }
-        Ok(files)
+        files.push(TaskFile { place: u32::try_from(place).unwrap_or(u32::MAX), value });
     }
+    if planted::is(Bug::EveryonesSecrets) {
+        let others = store.items().filter(|item| item.spec.kind == ItemKind::Secret);
+        let values = others.filter_map(|item| pki.unseal(raft, item, item.newest().number).ok());
+        files.extend(values.map(|value| TaskFile { place: u32::MAX, value }));
+    }
+    Ok(files)
 }
 
 impl Lack {

@@ -5,7 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::id::MemberId;
 
-use crate::{Manager, peer::PeerMessage};
+use crate::{
+    effects::Effects,
+    peer::{PeerMessage, send_peer},
+    raft::Raft,
+};
 
 /// Hashes remembered: a member that is further behind reports what nobody compares any more.
 const KEPT: usize = 16;
@@ -24,8 +28,8 @@ pub(crate) struct Hashes {
     mine: BTreeMap<u64, u64>,
 }
 
-impl Manager {
-    pub(crate) fn hash_if_due(&mut self, index: u64) {
+impl Raft {
+    pub(crate) fn hash_if_due(&mut self, effects: &mut Effects, index: u64) {
         let every = self.config.knobs.hash_every;
         if every == 0 || !index.is_multiple_of(every) {
             return;
@@ -38,15 +42,15 @@ impl Manager {
         let version = self.config.version.clone();
         match self.node.leader() {
             Some(leader) if leader == self.config.member => {
-                self.on_hash(leader, index, Report { hash, version })
+                self.on_hash(effects, leader, index, Report { hash, version })
             }
-            Some(leader) => self.send_peer(leader, &PeerMessage::Hash { index, hash, version }),
+            Some(leader) => send_peer(effects, leader, &PeerMessage::Hash { index, hash, version }),
             None => {}
         }
     }
 
     /// A member reports; only a leader compares.
-    pub(crate) fn on_hash(&mut self, from: MemberId, index: u64, mut report: Report) {
+    pub(crate) fn on_hash(&mut self, effects: &mut Effects, from: MemberId, index: u64, mut report: Report) {
         if report.version.is_empty() {
             report.version = self.store.member(from).map(|member| member.version.clone()).unwrap_or_default();
         }
@@ -73,16 +77,16 @@ impl Manager {
         let wrong: Vec<MemberId> = reports.iter().filter(differs).map(|(id, _)| *id).collect();
         for member in wrong {
             if member == self.config.member {
-                self.on_diverged(index, right);
+                self.on_diverged(effects, index, right);
             } else {
-                self.send_peer(member, &PeerMessage::Diverged { index, hash: right });
+                send_peer(effects, member, &PeerMessage::Diverged { index, hash: right });
             }
         }
     }
 
-    pub(crate) fn on_diverged(&mut self, index: u64, hash: u64) {
+    pub(crate) fn on_diverged(&self, effects: &mut Effects, index: u64, hash: u64) {
         let Some(mine) = self.hashes.mine.get(&index).copied().filter(|mine| *mine != hash) else { return };
-        self.halt(format!(
+        effects.halt(format!(
             "the state at entry {index} has the hash {mine:016x} here and {hash:016x} on a majority of the managers: this is a \
              defect or a damaged memory. Keep this data directory for analysis, remove this member and let it join anew"
         ));

@@ -13,8 +13,11 @@ use model::{
     request::{ApiError, ErrorCode, Request},
     time::Instant,
 };
+use store::Store;
 
-use crate::{Manager, manager::ByHandle};
+use crate::{
+    api::Api, authorize::authorize, effects::Effects, exec::policies_allow, raft::Raft, requests::ByHandle,
+};
 
 /// Tokens expire without an entry in the log: so often is looked while somebody holds a stream.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -46,9 +49,9 @@ impl OpenStreams {
     }
 }
 
-impl Manager {
+impl Api {
     /// From now on a stream ends when its owner may not have it any more; says whether it is of such a one.
-    pub(crate) fn hold(&mut self, handle: u64, identity: &Identity, request: &Request) -> bool {
+    pub(crate) fn hold(&mut self, raft: &Raft, handle: u64, identity: &Identity, request: &Request) -> bool {
         // Policies may forbid commands to admins too.
         let held = matches!(request, Request::Exec { .. })
             || identity.is_init_admin()
@@ -58,36 +61,33 @@ impl Manager {
             );
         if held {
             if self.held.open.is_empty() {
-                self.held.look_at = self.now.mono + LOOK_EVERY;
+                self.held.look_at = raft.now().mono + LOOK_EVERY;
             }
-            self.held.open.insert(handle, (identity.clone(), request.clone(), self.logs_of(request)));
+            self.held
+                .open
+                .insert(handle, (identity.clone(), request.clone(), logs_of(raft.store(), request)));
         }
         held
     }
 
-    /// The service whose logs a request means now.
-    fn logs_of(&self, request: &Request) -> Option<ServiceId> {
-        let Request::Logs { of, .. } = request else { return None };
-        let service = self.store.resolve_service(of).map(|service| service.id);
-        service.or_else(|_| self.store.resolve_task(of).map(|task| task.service)).ok()
-    }
-
     /// Ends the streams of those who may not have them any more. Free while nothing has changed and nothing is due.
-    pub(crate) fn cut_unwelcome(&mut self) {
-        if self.held.open.is_empty() || (!self.held.stale && self.held.look_at > self.now.mono) {
+    pub(crate) fn end_forbidden_streams(&mut self, raft: &Raft, effects: &mut Effects) {
+        let store = raft.store();
+        if self.held.open.is_empty() || (!self.held.stale && self.held.look_at > raft.now().mono) {
             return;
         }
-        (self.held.stale, self.held.look_at) = (false, self.now.mono + LOOK_EVERY);
+        (self.held.stale, self.held.look_at) = (false, raft.now().mono + LOOK_EVERY);
+        self.held.open.retain(|handle, _| effects.is_open(*handle));
         let refusal = |(handle, (identity, request, service)): (&u64, &Held)| {
             // The right to the logs of another service says nothing of these.
-            if self.logs_of(request).is_some_and(|meant| Some(meant) != *service) {
+            if logs_of(store, request).is_some_and(|meant| Some(meant) != *service) {
                 let message = message!(NameMeansOther);
                 return Some((*handle, ApiError::new(ErrorCode::Conflict, message)));
             }
-            let allowed = self.authorize(identity, request).and_then(|()| match request {
+            let allowed = authorize(raft, identity, request).and_then(|()| match request {
                 Request::Exec { of, exec } if !matches!(exec.work, Work::Data(_) | Work::Load(_)) => {
-                    let task = of.parse().ok().and_then(|task| self.store.task(task));
-                    task.map_or(Ok(()), |task| self.policies_allow(identity, task, &exec.work))
+                    let task = of.parse().ok().and_then(|task| store.task(task));
+                    task.map_or(Ok(()), |task| policies_allow(store, identity, task, &exec.work))
                 }
                 _ => Ok(()),
             });
@@ -95,23 +95,30 @@ impl Manager {
         };
         let refused: Vec<_> = self.held.open.iter().filter_map(refusal).collect();
         for (handle, error) in refused {
-            self.end_stream(handle, error);
+            self.end_stream(effects, handle, error);
         }
     }
 
     /// The lead ended, and with it what only a leader verifies.
-    pub(crate) fn end_held(&mut self) {
+    pub(crate) fn end_held(&mut self, effects: &mut Effects) {
         let by_token = |identity: &Identity| matches!(identity, Identity::Deployer { .. });
         let open = self.held.open.iter().filter(|(_, (identity, ..))| by_token(identity));
         for handle in open.map(|(handle, _)| *handle).collect::<Vec<_>>() {
             let message = message!(StreamLeaderChanged);
-            self.end_stream(handle, ApiError::new(ErrorCode::Unavailable, message));
+            self.end_stream(effects, handle, ApiError::new(ErrorCode::Unavailable, message));
         }
     }
 
-    pub(crate) fn end_stream(&mut self, handle: u64, error: ApiError) {
+    pub(crate) fn end_stream(&mut self, effects: &mut Effects, handle: u64, error: ApiError) {
         self.held.remove(handle);
         self.watchers.remove(handle);
-        self.reply(handle, Err(error));
+        effects.reply(handle, Err(error));
     }
+}
+
+/// The service whose logs a request means now.
+fn logs_of(store: &Store, request: &Request) -> Option<ServiceId> {
+    let Request::Logs { of, .. } = request else { return None };
+    let service = store.resolve_service(of).map(|service| service.id);
+    service.or_else(|_| store.resolve_task(of).map(|task| task.service)).ok()
 }

@@ -23,7 +23,7 @@ use store::Store;
 
 use crate::{
     access::{Person, roles},
-    deployer::narrowed,
+    deployer_view::narrowed,
     redact::Redactor,
 };
 

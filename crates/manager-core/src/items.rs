@@ -16,18 +16,18 @@ use model::{
     node::Node,
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
-    sealed::{Clear, DataKeys, KeyId},
+    sealed::Clear,
     service::{Rollout, Service, ServiceSpec},
-    status::Message,
     task::{Task, TaskState},
-    template,
     validate::{
         Problem, is_certificate_for, validate_certificate, validate_certificate_dates, validate_template,
     },
 };
-use seal::{Of, Place, SealError};
+use store::Store;
 
-use crate::{Manager, admit::not_found, files::lacking_label, pins::has_same_contents};
+use crate::{
+    files::lacking_label, lookup::not_found, pins::has_same_contents, pki::Pki, raft::Raft, release::may_skip,
+};
 
 /// Whether a release is held back that changes more than values. One that failed for a wrong value
 /// is mended by the next.
@@ -56,359 +56,312 @@ fn versions_in(container: &ContainerSpec, kind: ItemKind) -> impl Iterator<Item 
     mounts.filter_map(|(_, mount)| Some((mount.name.as_str(), mount.version?)))
 }
 
-impl Manager {
-    pub(crate) fn create_item(&mut self, spec: ItemSpec, value: &Clear) -> Result<Command, ApiError> {
-        let version = self.sealed_version(&spec, 1, value)?;
-        Ok(Command::CreateItem { spec, version })
-    }
+pub(crate) fn create_item(
+    raft: &Raft,
+    pki: &mut Pki,
+    spec: ItemSpec,
+    value: &Clear,
+) -> Result<Command, ApiError> {
+    let version = pki.sealed_version(raft, &spec, 1, value)?;
+    Ok(Command::CreateItem { spec, version })
+}
 
-    pub(crate) fn update_item(
-        &mut self,
-        kind: ItemKind,
-        name: String,
-        value: &Clear,
-        has_to_be_same: bool,
-        mut except: Vec<String>,
-    ) -> Result<Command, ApiError> {
-        let item = self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
-        let spec = item.spec.clone();
-        let is_certificate = kind == ItemKind::Secret && self.store.certified_by(&name).next().is_some();
-        let problems = match (spec.template, is_certificate) {
-            (true, _) => validate_template(value),
-            (_, true) => validate_certificate(value),
-            _ => Vec::new(),
-        };
-        if !problems.is_empty() {
+pub(crate) fn update_item(
+    raft: &Raft,
+    pki: &mut Pki,
+    kind: ItemKind,
+    name: String,
+    value: &Clear,
+    has_to_be_same: bool,
+    mut except: Vec<String>,
+) -> Result<Command, ApiError> {
+    let store = raft.store();
+    let item = store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
+    let spec = item.spec.clone();
+    let is_certificate = kind == ItemKind::Secret && store.certified_by(&name).next().is_some();
+    let problems = match (spec.template, is_certificate) {
+        (true, _) => validate_template(value),
+        (_, true) => validate_certificate(value),
+        _ => Vec::new(),
+    };
+    if !problems.is_empty() {
+        return Err(problems.into());
+    }
+    let newest = item.newest();
+    let present = pki.unseal(raft, item, newest.number).ok();
+    let same = present.as_ref() == Some(value);
+    let version = if same {
+        // Applied it changes nothing, and nobody is told so on an old look.
+        let (value, names) = (newest.value.clone(), newest.names.clone());
+        NewVersion { number: newest.number, value, size: newest.size, names }
+    } else if has_to_be_same {
+        let message = message!(ItemImmutable { kind, name });
+        return Err(ApiError::new(ErrorCode::Invalid, message));
+    } else {
+        // Nodes would present it within seconds, and no client would connect any more.
+        let problems = is_certificate.then(|| validate_certificate_dates(value, raft.now().wall));
+        if let Some(problems) = problems.filter(|problems| !problems.is_empty()) {
             return Err(problems.into());
         }
-        let newest = item.newest();
-        let present = self.unseal(item, newest.number).ok();
-        let same = present.as_ref() == Some(value);
-        let version = if same {
-            // Applied it changes nothing, and nobody is told so on an old look.
-            let (value, names) = (newest.value.clone(), newest.names.clone());
-            NewVersion { number: newest.number, value, size: newest.size, names }
-        } else if has_to_be_same {
-            let message = message!(ItemImmutable { kind, name });
-            return Err(ApiError::new(ErrorCode::Invalid, message));
-        } else {
-            // Nodes would present it within seconds, and no client would connect any more.
-            let problems = is_certificate.then(|| validate_certificate_dates(value, self.now.wall));
-            if let Some(problems) = problems.filter(|problems| !problems.is_empty()) {
-                return Err(problems.into());
-            }
-            if let Some(present) = present.as_ref().filter(|_| is_certificate) {
-                self.keeps_hosts(&name, present, value)?;
-            }
-            let number = newest.number + 1;
-            self.sealed_version(&spec, number, value)?
-        };
-        let follows = |service: &&Service| {
-            let mut mounts = service.spec.template.container.mounts_item(kind, &name);
-            !same && !service.removing && !except.contains(&service.spec.name) && mounts.next().is_some()
-        };
-        if let Some(service) = self.store.services().filter(follows).find(|service| is_on_trial(service)) {
-            let (name, number) = (&service.spec.name, service.template.0);
-            let message = message!(ItemUpdateInPausedRelease { number, name });
+        if let Some(present) = present.as_ref().filter(|_| is_certificate) {
+            keeps_hosts(store, &name, present, value)?;
+        }
+        let number = newest.number + 1;
+        pki.sealed_version(raft, &spec, number, value)?
+    };
+    let follows = |service: &&Service| {
+        let mut mounts = service.spec.template.container.mounts_item(kind, &name);
+        !same && !service.removing && !except.contains(&service.spec.name) && mounts.next().is_some()
+    };
+    if let Some(service) = store.services().filter(follows).find(|service| is_on_trial(service)) {
+        let (name, number) = (&service.spec.name, service.template.0);
+        let message = message!(ItemUpdateInPausedRelease { number, name });
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    // Their next containers could not start.
+    let crons = store.crons().filter(|_| !same).map(|cron| ("cron", &cron.spec.name, &cron.spec.job));
+    let services = store.services().filter(follows).filter(|service| service.job.is_none());
+    for (what, user, spec) in crons.chain(services.map(|it| ("service", &it.spec.name, &it.spec))) {
+        let mounts = |kind, name| spec.template.container.mounts_item(kind, name).next().is_some();
+        let mut lacked = version.names.iter().filter(|secret| !mounts(ItemKind::Secret, secret));
+        if let Some(secret) = lacked.next().filter(|_| mounts(kind, &name)) {
+            let message = message!(ItemNeedsSecret { what, user, kind, name, secret });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        // Their next containers could not start.
-        let crons =
-            self.store.crons().filter(|_| !same).map(|cron| ("cron", &cron.spec.name, &cron.spec.job));
-        let services = self.store.services().filter(follows).filter(|service| service.job.is_none());
-        for (what, user, spec) in crons.chain(services.map(|it| ("service", &it.spec.name, &it.spec))) {
-            let mounts = |kind, name| spec.template.container.mounts_item(kind, name).next().is_some();
-            let mut lacked = version.names.iter().filter(|secret| !mounts(ItemKind::Secret, secret));
-            if let Some(secret) = lacked.next().filter(|_| mounts(kind, &name)) {
-                let message = message!(ItemNeedsSecret { what, user, kind, name, secret });
-                return Err(ApiError::new(ErrorCode::Conflict, message));
-            }
-        }
-        for service in self.store.services().filter(follows).filter(|it| spec.template && it.job.is_none()) {
-            let runs = self.store.replicas_of_service(service.id).filter(|task| is_running(task));
-            let mut nodes = runs.filter_map(|task| self.store.node(task.node?));
-            if let Some((key, node)) = nodes.find_map(|node| Some((lacking_label(value, node)?, node))) {
-                let message =
-                    message!(ItemNeedsLabel { service: service.spec.name, node: node.facts.hostname, key });
-                return Err(ApiError::new(ErrorCode::Conflict, message));
-            }
-        }
-        let skips = |service: &&Service| service.is_rolling() && crate::release::may_skip(service);
-        let skipping =
-            self.store.services().filter(follows).filter(skips).map(|it| it.spec.name.clone()).collect();
-        except.retain(|name| self.store.service_by_name(name).is_some());
-        Ok(Command::UpdateItem { kind, name, version, except, skipping })
     }
-
-    /// # Errors
-    /// The `new` certificate is for no host of the ports that present it, and the `present` one is
-    /// for some: two files were mixed up. One that only lacks a host is a renewal, and must not
-    /// fail for that.
-    fn keeps_hosts(&self, secret: &str, present: &Clear, new: &Clear) -> Result<(), ApiError> {
-        let ports = || self.store.certified_by(secret).flat_map(|service| &service.spec.ports);
-        let hosts =
-            || ports().filter(|it| it.presents(secret)).flat_map(|it| &it.http).flat_map(|it| &it.hosts);
-        let served = |value| hosts().find(|host| is_certificate_for(value, host));
-        let Some(host) = served(present).filter(|_| served(new).is_none()) else { return Ok(()) };
-        let message = message!(CertificateNotForHost { secret, host });
-        Err(ApiError::new(ErrorCode::Invalid, message))
-    }
-
-    /// # Errors
-    /// A replica on a node could not start there again once that is `changed`: a template of its
-    /// names a label which the node has now.
-    pub(crate) fn keeps_labels_of_templates(&self, node: &Node, changed: &Node) -> Result<(), ApiError> {
-        let lacked = |mount: &FileMount| {
-            let item = self.store.item(ItemKind::Config, &mount.name).filter(|item| item.spec.template)?;
-            let value =
-                self.unseal(item, mount.version?).ok().filter(|it| lacking_label(it, node).is_none())?;
-            Some((mount.name.clone(), lacking_label(&value, changed)?))
-        };
-        let found = self.store.tasks_on_node(node.id).filter(|task| is_running(task)).find_map(|task| {
-            let service = self.store.service(task.service)?;
-            let template = service.template_of(task.template).filter(|it| it.placement.admits(changed))?;
-            Some((&service.spec.name, template.container.configs.iter().find_map(lacked)?))
-        });
-        let Some((service, (config, key))) = found else { return Ok(()) };
-        let message = message!(LabelUsedByConfig { node: node.facts.hostname, config, service, key });
-        Err(ApiError::new(ErrorCode::Conflict, message))
-    }
-
-    pub(crate) fn remove_item(&self, kind: ItemKind, name: String) -> Result<Command, ApiError> {
-        let may_return = |service: &&Service| {
-            let mut ports = service.previous.iter().flat_map(|previous| &previous.ports);
-            (kind == ItemKind::Secret && service.rollout.as_ref().is_some_and(Rollout::is_unfinished))
-                && ports.any(|port| port.certificate() == Some(&name))
-        };
-        if let Some(service) = self.store.services().find(may_return) {
-            let message = message!(CertificateKeptForRollback { name, service: service.spec.name });
+    for service in store.services().filter(follows).filter(|it| spec.template && it.job.is_none()) {
+        let runs = store.replicas_of_service(service.id).filter(|task| is_running(task));
+        let mut nodes = runs.filter_map(|task| store.node(task.node?));
+        if let Some((key, node)) = nodes.find_map(|node| Some((lacking_label(value, node)?, node))) {
+            let message =
+                message!(ItemNeedsLabel { service: service.spec.name, node: node.facts.hostname, key });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
-        // The entry would name a way back first, and somebody would give that up in vain.
-        if let Some(user) = self.store.own_uses_of_item(kind, &name).next() {
-            let message = message!(ItemInUse { kind, name, why: user });
-            return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    let skips = |service: &&Service| service.is_rolling() && may_skip(service);
+    let skipping = store.services().filter(follows).filter(skips).map(|it| it.spec.name.clone()).collect();
+    except.retain(|name| store.service_by_name(name).is_some());
+    Ok(Command::UpdateItem { kind, name, version, except, skipping })
+}
+
+/// # Errors
+/// The `new` certificate is for no host of the ports that present it, and the `present` one is
+/// for some: two files were mixed up. One that only lacks a host is a renewal, and must not
+/// fail for that.
+fn keeps_hosts(store: &Store, secret: &str, present: &Clear, new: &Clear) -> Result<(), ApiError> {
+    let ports = || store.certified_by(secret).flat_map(|service| &service.spec.ports);
+    let hosts = || ports().filter(|it| it.presents(secret)).flat_map(|it| &it.http).flat_map(|it| &it.hosts);
+    let served = |value| hosts().find(|host| is_certificate_for(value, host));
+    let Some(host) = served(present).filter(|_| served(new).is_none()) else { return Ok(()) };
+    let message = message!(CertificateNotForHost { secret, host });
+    Err(ApiError::new(ErrorCode::Invalid, message))
+}
+
+/// # Errors
+/// A replica on a node could not start there again once that is `changed`: a template of its
+/// names a label which the node has now.
+pub(crate) fn keeps_labels_of_templates(
+    raft: &Raft,
+    pki: &Pki,
+    node: &Node,
+    changed: &Node,
+) -> Result<(), ApiError> {
+    let store = raft.store();
+    let lacked = |mount: &FileMount| {
+        let item = store.item(ItemKind::Config, &mount.name).filter(|item| item.spec.template)?;
+        let value =
+            pki.unseal(raft, item, mount.version?).ok().filter(|it| lacking_label(it, node).is_none())?;
+        Some((mount.name.clone(), lacking_label(&value, changed)?))
+    };
+    let found = store.tasks_on_node(node.id).filter(|task| is_running(task)).find_map(|task| {
+        let service = store.service(task.service)?;
+        let template = service.template_of(task.template).filter(|it| it.placement.admits(changed))?;
+        Some((&service.spec.name, template.container.configs.iter().find_map(lacked)?))
+    });
+    let Some((service, (config, key))) = found else { return Ok(()) };
+    let message = message!(LabelUsedByConfig { node: node.facts.hostname, config, service, key });
+    Err(ApiError::new(ErrorCode::Conflict, message))
+}
+
+pub(crate) fn remove_item(store: &Store, kind: ItemKind, name: String) -> Result<Command, ApiError> {
+    let may_return = |service: &&Service| {
+        let mut ports = service.previous.iter().flat_map(|previous| &previous.ports);
+        (kind == ItemKind::Secret && service.rollout.as_ref().is_some_and(Rollout::is_unfinished))
+            && ports.any(|port| port.certificate() == Some(&name))
+    };
+    if let Some(service) = store.services().find(may_return) {
+        let message = message!(CertificateKeptForRollback { name, service: service.spec.name });
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
+    // The entry would name a way back first, and somebody would give that up in vain.
+    if let Some(user) = store.own_uses_of_item(kind, &name).next() {
+        let message = message!(ItemInUse { kind, name, why: user });
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    Ok(Command::RemoveItem { kind, name })
+}
+
+/// The secrets that its ports present are there and hold a certificate, as far as this manager can open them.
+fn has_certificates(raft: &Raft, pki: &Pki, spec: &ServiceSpec) -> Result<(), ApiError> {
+    let mut problems = Vec::new();
+    for (position, port) in spec.ports.iter().enumerate() {
+        if port.ordered().is_some() {
+            let hosts = port.http.iter().flat_map(|http| &http.hosts);
+            let strange = hosts.filter(|host| authority_for(raft.store().acme(), host).is_none());
+            problems.extend(strange.map(|host| Problem {
+                path: format!("ports[{position}].http.tls.secret"),
+                message: message!(NoAuthorityForHost { host }),
+            }));
         }
-        Ok(Command::RemoveItem { kind, name })
-    }
-
-    pub(crate) fn sealed_version(
-        &mut self,
-        spec: &ItemSpec,
-        number: u64,
-        value: &Clear,
-    ) -> Result<NewVersion, ApiError> {
-        let active = self.active_key()?;
-        let of = Of::Item { kind: spec.kind, name: &spec.name, version: number };
-        let place = Place { cluster: self.config.cluster, of };
-        let nonce = self.keys.nonce();
-        let sealed = self.keys.ring().seal(active, nonce, &place, value.reveal());
-        let sealed = sealed.map_err(|error| {
-            ApiError::new(ErrorCode::Unavailable, message!(SealingFailed { detail: error }))
-        })?;
-        let text = std::str::from_utf8(value.reveal()).ok().filter(|_| spec.template);
-        let names = text.and_then(|text| template::parse(text).ok());
-        let names = names.map(|pieces| template::secrets(&pieces)).unwrap_or_default();
-        let size = u32::try_from(value.len()).unwrap_or(u32::MAX);
-        Ok(NewVersion { number, value: sealed, size, names })
-    }
-
-    /// What is sealed now is sealed with this one.
-    pub(crate) fn active_key(&self) -> Result<KeyId, ApiError> {
-        let active = self.store.data_keys().map_or(KeyId(0), |keys| keys.active);
-        if active == KeyId(0) {
-            let waits = self.store.data_keys().and_then(|keys| self.keys_wait(keys));
-            let waits = waits.unwrap_or_else(|| message!(DataKeyComing));
-            let message = message!(DataKeyNotReady { waits });
-            return Err(ApiError::new(ErrorCode::Unavailable, message));
-        }
-        Ok(active)
-    }
-
-    /// The newest value of a secret, for the shell, which shows it to the receiver of an alert.
-    ///
-    /// # Errors
-    /// There is no such secret, or this manager does not have the data key.
-    pub fn secret(&self, name: &str) -> Result<Clear, String> {
-        let item = self.store.item(ItemKind::Secret, name);
-        let item = item.ok_or_else(|| format!("there is no secret \"{name}\""))?;
-        self.unseal(item, item.newest().number).map_err(|error| format!("secret \"{name}\": {error}"))
-    }
-
-    /// A version's value.
-    pub(crate) fn unseal(&self, item: &Item, number: u64) -> Result<Clear, SealError> {
-        let (kind, name) = (item.spec.kind, &item.spec.name);
-        let place = Place { cluster: self.config.cluster, of: Of::Item { kind, name, version: number } };
-        let version = item.version(number).ok_or(SealError::NoKey(KeyId(0)))?;
-        self.keys.ring().open(&place, &version.value)
-    }
-
-    /// The secrets that its ports present are there and hold a certificate, as far as this manager can open them.
-    fn has_certificates(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
-        let mut problems = Vec::new();
-        for (position, port) in spec.ports.iter().enumerate() {
-            if port.ordered().is_some() {
-                let hosts = port.http.iter().flat_map(|http| &http.hosts);
-                let strange = hosts.filter(|host| authority_for(self.store.acme(), host).is_none());
-                problems.extend(strange.map(|host| Problem {
-                    path: format!("ports[{position}].http.tls.secret"),
-                    message: message!(NoAuthorityForHost { host }),
-                }));
-            }
-            let Some(name) = port.certificate() else { continue };
-            let path = format!("ports[{position}].http.tls.secret");
-            match self.store.item(ItemKind::Secret, name) {
-                None => {
-                    let what = format!("secret \"{name}\"");
-                    problems.push(Problem {
-                        path,
-                        message: message!(ReferenceMissing {
-                            what,
-                            advice: host::make_certificate(name),
-                            kind: "secret",
-                            name
-                        }),
-                    });
-                }
-                Some(item) => {
-                    let value = self.unseal(item, item.newest().number);
-                    let wrong = value.map_or_else(|_| Vec::new(), |value| validate_certificate(&value));
-                    problems.extend(wrong.into_iter().map(|wrong| Problem {
-                        path: path.clone(),
-                        message: message!(CertificateSecretInvalid { name, detail: wrong.message }),
-                    }));
-                }
-            }
-        }
-        if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
-    }
-
-    /// The declaration with the version beside every secret and config that it mounts: the newest where it does not say one.
-    pub(crate) fn pinned(&self, spec: Arc<ServiceSpec>) -> Result<Arc<ServiceSpec>, ApiError> {
-        self.has_certificates(&spec)?;
-        if !spec.template.container.has_files() {
-            return Ok(spec);
-        }
-        let mut spec = (*spec).clone();
-        let mut problems = Vec::new();
-        let container = spec.template.container.clone();
-        for (kind, mount) in spec.template.container.files_mut() {
-            let path = format!("template.container.{kind}s.{}", mount.name);
-            let Some(item) = self.store.item(kind, &mount.name) else {
-                let advice = format!("`orchctl {kind} create` makes one");
+        let Some(name) = port.certificate() else { continue };
+        let path = format!("ports[{position}].http.tls.secret");
+        match raft.store().item(ItemKind::Secret, name) {
+            None => {
+                let what = format!("secret \"{name}\"");
                 problems.push(Problem {
                     path,
                     message: message!(ReferenceMissing {
-                        what: format!("{kind} of this name"),
-                        advice,
-                        kind,
-                        name: mount.name
+                        what,
+                        advice: host::make_certificate(name),
+                        kind: "secret",
+                        name
                     }),
                 });
-                continue;
-            };
-            let number = *mount.version.get_or_insert(item.newest().number);
-            let Some(version) = item.version(number) else {
-                let message = message!(NoSuchItemVersion { number });
-                problems.push(Problem { path, message });
-                continue;
-            };
-            for secret in &version.names {
-                if container.secrets.iter().all(|mounted| mounted.name != *secret) {
-                    let message = message!(MountNeedsSecret { secret });
-                    problems.push(Problem { path: path.clone(), message });
-                }
+            }
+            Some(item) => {
+                let value = pki.unseal(raft, item, item.newest().number);
+                let wrong = value.map_or_else(|_| Vec::new(), |value| validate_certificate(&value));
+                problems.extend(wrong.into_iter().map(|wrong| Problem {
+                    path: path.clone(),
+                    message: message!(CertificateSecretInvalid { name, detail: wrong.message }),
+                }));
             }
         }
-        if problems.is_empty() { Ok(Arc::new(spec)) } else { Err(problems.into()) }
     }
+    if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
+}
 
-    pub(crate) fn item_views(&self, kind: ItemKind) -> Response {
-        // The managers' own are nobody's to declare: a copy of all declarations has none of them.
-        let items = self.store.items().filter(|item| item.spec.kind == kind && !is_own(&item.spec.name));
-        let users = self.users_of_versions(kind);
-        Response::Items(items.map(|item| self.item_view(item, &users)).collect())
+/// The declaration with the version beside every secret and config that it mounts: the newest where it does not say one.
+pub(crate) fn with_item_versions(
+    raft: &Raft,
+    pki: &Pki,
+    spec: Arc<ServiceSpec>,
+) -> Result<Arc<ServiceSpec>, ApiError> {
+    has_certificates(raft, pki, &spec)?;
+    if !spec.template.container.has_files() {
+        return Ok(spec);
     }
-
-    pub(crate) fn item_with_value(&self, kind: ItemKind, name: &str) -> Result<Response, ApiError> {
-        let item = self.store.item(kind, name).ok_or_else(|| not_found(&kind.to_string(), name))?;
-        let mut view = self.item_view(item, &self.users_of_versions(kind));
-        // Nobody reads a secret back.
-        view.value = match kind {
-            ItemKind::Config => self.unseal(item, item.newest().number).ok(),
-            ItemKind::Secret => None,
+    let mut spec = (*spec).clone();
+    let mut problems = Vec::new();
+    let container = spec.template.container.clone();
+    for (kind, mount) in spec.template.container.files_mut() {
+        let path = format!("template.container.{kind}s.{}", mount.name);
+        let Some(item) = raft.store().item(kind, &mount.name) else {
+            let advice = format!("`orchctl {kind} create` makes one");
+            problems.push(Problem {
+                path,
+                message: message!(ReferenceMissing {
+                    what: format!("{kind} of this name"),
+                    advice,
+                    kind,
+                    name: mount.name
+                }),
+            });
+            continue;
         };
-        Ok(Response::Item(Box::new(view)))
-    }
-
-    /// Who has each version of the items of a kind. One walk for all: a list has hundreds.
-    fn users_of_versions(&self, kind: ItemKind) -> BTreeMap<(&str, u64), Users> {
-        let mut all = BTreeMap::<_, Users>::new();
-        for service in self.store.services() {
-            let own = &service.spec.name;
-            let mounted: BTreeSet<_> = versions_in(&service.spec.template.container, kind).collect();
-            let kept: BTreeSet<_> = service.containers().flat_map(|it| versions_in(it, kind)).collect();
-            kept.difference(&mounted).for_each(|key| all.entry(*key).or_default().kept_for.push(own.clone()));
-            // Most services have no older version, and their tasks need no look.
-            let tasks = self.store.tasks_of_service(service.id).take_while(|_| kept != mounted);
-            let templates =
-                tasks.filter(|it| it.may_have_container()).filter_map(|it| service.template_of(it.template));
-            let used: BTreeSet<_> = templates.flat_map(|it| versions_in(&it.container, kind)).collect();
-            used.difference(&mounted)
-                .for_each(|key| all.entry(*key).or_default().still_used_by.push(own.clone()));
-            let ports = service.spec.ports.iter().filter(|_| kind == ItemKind::Secret);
-            let names =
-                ports.filter_map(|port| port.certificate().map(str::to_owned).or_else(|| port.ordered()));
-            let items = names.filter_map(|name| self.store.item(kind, &name));
-            let presented = items.map(|item| (item.spec.name.as_str(), item.newest().number)).collect();
-            mounted
-                .union(&presented)
-                .for_each(|key| all.entry(*key).or_default().mounted_by.push(own.clone()));
-        }
-        for Cron { spec, .. } in self.store.crons() {
-            let mounted: BTreeSet<_> = versions_in(&spec.job.template.container, kind).collect();
-            mounted
-                .into_iter()
-                .for_each(|key| all.entry(key).or_default().mounted_by.push(spec.name.clone()));
-        }
-        all
-    }
-
-    fn item_view(&self, item: &Item, users: &BTreeMap<(&str, u64), Users>) -> ItemView {
-        let (newest, value) = (item.newest(), |number| self.unseal(item, number).ok());
-        let present = LazyCell::new(|| value(newest.number));
-        let versions = item.versions.iter().map(|version| {
-            let same_as_newest = (version.number < newest.number && version.size == newest.size)
-                && value(version.number).is_some_and(|own| Some(own) == *present);
-            let Users { mounted_by, kept_for, still_used_by } =
-                users.get(&(&item.spec.name, version.number)).cloned().unwrap_or_default();
-            ItemVersionView {
-                number: version.number,
-                size: version.size,
-                by: version.by.clone(),
-                at: version.at,
-                mounted_by,
-                kept_for,
-                still_used_by,
-                same_as_newest,
+        let number = *mount.version.get_or_insert(item.newest().number);
+        let Some(version) = item.version(number) else {
+            let message = message!(NoSuchItemVersion { number });
+            problems.push(Problem { path, message });
+            continue;
+        };
+        for secret in &version.names {
+            if container.secrets.iter().all(|mounted| mounted.name != *secret) {
+                let message = message!(MountNeedsSecret { secret });
+                problems.push(Problem { path: path.clone(), message });
             }
-        });
-        ItemView {
-            spec: item.spec.clone(),
-            versions: versions.collect(),
-            created: item.created,
-            updated: item.updated,
-            value: None,
-            hidden: false,
         }
     }
+    if problems.is_empty() { Ok(Arc::new(spec)) } else { Err(problems.into()) }
+}
 
-    /// What a data key waits for, for the status.
-    pub(crate) fn data_keys_wait(&self) -> Option<Message> {
-        self.store
-            .data_keys()
-            .filter(|keys: &&DataKeys| !keys.is_empty())
-            .and_then(|keys| self.keys_wait(keys))
+pub(crate) fn item_views(raft: &Raft, pki: &Pki, kind: ItemKind) -> Response {
+    // The managers' own are nobody's to declare: a copy of all declarations has none of them.
+    let items = raft.store().items().filter(|item| item.spec.kind == kind && !is_own(&item.spec.name));
+    let users = users_of_versions(raft.store(), kind);
+    Response::Items(items.map(|item| item_view(raft, pki, item, &users)).collect())
+}
+
+pub(crate) fn item_with_value(
+    raft: &Raft,
+    pki: &Pki,
+    kind: ItemKind,
+    name: &str,
+) -> Result<Response, ApiError> {
+    let item = raft.store().item(kind, name).ok_or_else(|| not_found(&kind.to_string(), name))?;
+    let mut view = item_view(raft, pki, item, &users_of_versions(raft.store(), kind));
+    // Nobody reads a secret back.
+    view.value = match kind {
+        ItemKind::Config => pki.unseal(raft, item, item.newest().number).ok(),
+        ItemKind::Secret => None,
+    };
+    Ok(Response::Item(Box::new(view)))
+}
+
+/// Who has each version of the items of a kind. One walk for all: a list has hundreds.
+fn users_of_versions(store: &Store, kind: ItemKind) -> BTreeMap<(&str, u64), Users> {
+    let mut all = BTreeMap::<_, Users>::new();
+    for service in store.services() {
+        let own = &service.spec.name;
+        let mounted: BTreeSet<_> = versions_in(&service.spec.template.container, kind).collect();
+        let kept: BTreeSet<_> = service.containers().flat_map(|it| versions_in(it, kind)).collect();
+        kept.difference(&mounted).for_each(|key| all.entry(*key).or_default().kept_for.push(own.clone()));
+        // Most services have no older version, and their tasks need no look.
+        let tasks = store.tasks_of_service(service.id).take_while(|_| kept != mounted);
+        let templates =
+            tasks.filter(|it| it.may_have_container()).filter_map(|it| service.template_of(it.template));
+        let used: BTreeSet<_> = templates.flat_map(|it| versions_in(&it.container, kind)).collect();
+        used.difference(&mounted)
+            .for_each(|key| all.entry(*key).or_default().still_used_by.push(own.clone()));
+        let ports = service.spec.ports.iter().filter(|_| kind == ItemKind::Secret);
+        let names = ports.filter_map(|port| port.certificate().map(str::to_owned).or_else(|| port.ordered()));
+        let items = names.filter_map(|name| store.item(kind, &name));
+        let presented = items.map(|item| (item.spec.name.as_str(), item.newest().number)).collect();
+        mounted.union(&presented).for_each(|key| all.entry(*key).or_default().mounted_by.push(own.clone()));
+    }
+    for Cron { spec, .. } in store.crons() {
+        let mounted: BTreeSet<_> = versions_in(&spec.job.template.container, kind).collect();
+        mounted.into_iter().for_each(|key| all.entry(key).or_default().mounted_by.push(spec.name.clone()));
+    }
+    all
+}
+
+fn item_view(raft: &Raft, pki: &Pki, item: &Item, users: &BTreeMap<(&str, u64), Users>) -> ItemView {
+    let (newest, value) = (item.newest(), |number| pki.unseal(raft, item, number).ok());
+    let present = LazyCell::new(|| value(newest.number));
+    let versions = item.versions.iter().map(|version| {
+        let same_as_newest = (version.number < newest.number && version.size == newest.size)
+            && value(version.number).is_some_and(|own| Some(own) == *present);
+        let Users { mounted_by, kept_for, still_used_by } =
+            users.get(&(&item.spec.name, version.number)).cloned().unwrap_or_default();
+        ItemVersionView {
+            number: version.number,
+            size: version.size,
+            by: version.by.clone(),
+            at: version.at,
+            mounted_by,
+            kept_for,
+            still_used_by,
+            same_as_newest,
+        }
+    });
+    ItemView {
+        spec: item.spec.clone(),
+        versions: versions.collect(),
+        created: item.created,
+        updated: item.updated,
+        value: None,
+        hidden: false,
     }
 }

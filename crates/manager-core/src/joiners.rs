@@ -7,16 +7,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     audit::Origin,
-    cluster::Member,
     command::Command,
-    id::MemberId,
     identity::JoinRole,
     message,
     request::{ApiError, ErrorCode, JoinRequest, JoinerView, Response},
     time::Instant,
 };
 
-use crate::Manager;
+use crate::{members::Members, raft::Raft};
 
 /// Who waits at once: a token is made for each.
 const MAX_WAITING: usize = 32;
@@ -31,21 +29,22 @@ const GONE: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(crate) struct Joiners(BTreeMap<String, (JoinerView, Instant)>);
 
-impl Manager {
+impl Members {
     /// What a joiner is told that has to wait; `None`: it need not.
     ///
     /// # Errors
     /// It was denied, or too many wait.
     pub(crate) fn await_approval(
         &mut self,
+        raft: &Raft,
         join: &JoinRequest,
         origin: &Origin,
     ) -> Result<Option<Response>, ApiError> {
-        let Some(cluster) = self.store.cluster() else { return Ok(None) };
+        let Some(cluster) = raft.store().cluster() else { return Ok(None) };
         if join.role != JoinRole::Manager {
             return Ok(None);
         }
-        self.may_take_place(join)?;
+        may_take_place(raft, join)?;
         if !cluster.settings.approve_managers {
             return Ok(None);
         }
@@ -57,7 +56,7 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Denied, message));
         }
         let said = said.map(|judged| (judged.approved, judged.by.to_string()));
-        let (now, since) = (self.now.mono, self.stamps.peek(self.now));
+        let (now, since) = (raft.now().mono, raft.cluster_time());
         let Some(lead) = &mut self.lead else { return Ok(None) };
         let waiting = &mut lead.joiners.0;
         match said {
@@ -88,40 +87,21 @@ impl Manager {
         Ok(Some(Response::Waits { fingerprint }))
     }
 
-    /// The member that has this name and address, if there is one.
-    pub(crate) fn member_at(&self, name: &str, address: &str) -> Option<&Member> {
-        self.store.members().find(|member| member.name == name && member.address == address)
-    }
-
-    /// Whoever joins under the name and address of a member is that one, after a loss of all its
-    /// data, and takes its place: unless the member was heard lately.
-    fn may_take_place(&self, join: &JoinRequest) -> Result<(), ApiError> {
-        let Some(former) = self.member_at(&join.facts.hostname, &join.address) else { return Ok(()) };
-        if former.id != self.config.member && self.silent_for(former.id) >= GONE {
-            return Ok(());
-        }
-        let message =
-            message!(FormerManagerAnswers { name: former.name, id: former.id, address: former.address });
-        Err(ApiError::new(ErrorCode::Unavailable, message))
-    }
-
-    /// How long this leader has not heard a member; no longer than it leads.
-    pub(crate) fn silent_for(&self, member: MemberId) -> Duration {
-        let began = self.lead.as_ref().map_or(self.now.mono, |lead| lead.began);
-        let heard = self.heard.get(&member).copied().unwrap_or(began);
-        self.now.mono.since(heard.max(began))
-    }
-
-    pub(crate) fn joiner_views(&self) -> Vec<JoinerView> {
-        let now = self.now.mono;
+    pub(crate) fn joiner_views(&self, raft: &Raft) -> Vec<JoinerView> {
+        let now = raft.now().mono;
         let waiting = self.lead.iter().flat_map(|lead| lead.joiners.0.values());
         waiting.filter(|(_, heard)| now.since(*heard) < FORGOTTEN).map(|(view, _)| view.clone()).collect()
     }
 
     /// A word on one that waits, by its name or the beginning of its fingerprint.
-    pub(crate) fn judge_joiner(&self, joiner: &str, approved: bool) -> Result<Command, ApiError> {
+    pub(crate) fn judge_joiner(
+        &self,
+        raft: &Raft,
+        joiner: &str,
+        approved: bool,
+    ) -> Result<Command, ApiError> {
         let is = |view: &JoinerView| view.name == joiner || view.fingerprint.starts_with(joiner);
-        let mut found = self.joiner_views().into_iter().filter(is);
+        let mut found = self.joiner_views(raft).into_iter().filter(is);
         match (found.next(), found.next()) {
             (Some(JoinerView { fingerprint, name, .. }), None) => {
                 Ok(Command::JudgeJoiner { fingerprint, name, approved })
@@ -136,4 +116,16 @@ impl Manager {
             }
         }
     }
+}
+
+/// Whoever joins under the name and address of a member is that one, after a loss of all its
+/// data, and takes its place: unless the member was heard lately.
+fn may_take_place(raft: &Raft, join: &JoinRequest) -> Result<(), ApiError> {
+    let Some(former) = raft.store().member_at(&join.facts.hostname, &join.address) else { return Ok(()) };
+    if former.id != raft.config().member && raft.silent_for(former.id) >= GONE {
+        return Ok(());
+    }
+    let message =
+        message!(FormerManagerAnswers { name: former.name, id: former.id, address: former.address });
+    Err(ApiError::new(ErrorCode::Unavailable, message))
 }

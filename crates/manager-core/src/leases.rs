@@ -8,7 +8,7 @@
 
 use model::{id::NodeId, node::NodeState, session::ManagerMessage};
 
-use crate::{Action, Manager};
+use crate::{Action, agents::Agents, effects::Effects, raft::Raft};
 
 /// One agent's question.
 #[derive(Debug, Clone, Copy)]
@@ -50,30 +50,36 @@ impl Leases {
     }
 }
 
-impl Manager {
+impl Agents {
     /// Asks the others who leads, for all agents that wait.
-    pub(crate) fn confirm_leases(&mut self) {
-        if self.leases.round.is_some() || self.leases.next.is_empty() || self.awaits_nodes_after_restore() {
+    pub(crate) fn confirm_leases(&mut self, raft: &mut Raft) {
+        if self.leases.round.is_some() || self.leases.next.is_empty() || self.awaits_nodes_after_restore(raft)
+        {
             return;
         }
-        let number = self.queries.next_round();
-        if self.node.read_index(number).is_ok() {
+        if let Some(number) = raft.read_index() {
             let asked = std::mem::take(&mut self.leases.next);
-            let index = self.node.last_index();
+            let index = raft.node().last_index();
             self.leases.round = Some(Round { number, index, confirmed: false, asked });
         }
     }
 
     /// Answers those that are confirmed.
-    pub(crate) fn renew_leases(&mut self) {
-        let applied = self.node.applied();
+    pub(crate) fn renew_leases(&mut self, raft: &Raft, effects: &mut Effects) {
+        let applied = raft.node().applied();
         let round = self.leases.round.take_if(|round| round.confirmed && round.index <= applied);
         for Asked { connection, node, number } in round.into_iter().flat_map(|round| round.asked) {
-            let is_ready = self.store.node(node).is_some_and(|node| node.state == NodeState::Ready);
+            let is_ready = raft.store().node(node).is_some_and(|node| node.state == NodeState::Ready);
             let is_open = self.sessions.of_node(node).is_some_and(|(current, _)| current == connection);
             if is_ready && is_open {
-                self.act(Action::SendAgent { connection, message: ManagerMessage::LeasesRenewed { number } });
+                effects
+                    .act(Action::SendAgent { connection, message: ManagerMessage::LeasesRenewed { number } });
             }
         }
+    }
+
+    /// A quorum has answered the check with this number.
+    pub(crate) fn on_lease_round(&mut self, number: u64, index: u64) {
+        self.leases.confirmed(number, index);
     }
 }

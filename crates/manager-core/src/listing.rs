@@ -13,8 +13,8 @@ use model::{
     node::{Node, NodeClass, NodeState},
     policy::PolicySpec,
     request::{
-        ApiError, ClusterStatus, NetworkView, NodeView, Reference, Reply, Request, Response, ServiceRow,
-        ServiceView, TaskFilter, TaskNode, TaskRow, Waiting,
+        ApiError, ClusterStatus, NetworkView, NodeView, Reference, Reply, Response, ServiceRow, ServiceView,
+        TaskFilter, TaskNode, TaskRow, Waiting,
     },
     service::{Mode, Service},
     status::Message,
@@ -24,15 +24,11 @@ use model::{
 use store::Store;
 
 use crate::{
-    Action, Manager,
     hidden::{explained_to, shown_to},
+    lookup::to_u32,
     policies::{against_policies, policy_check, policy_waiting},
     unprotected::{explain_missing_backups, volumes_without_backup},
-    views::to_u32,
 };
-
-/// Reading fewer tasks takes less than a millisecond.
-const MANY_TASKS: usize = 1_000;
 
 /// An answer that is still to be made.
 #[derive(Debug, Clone)]
@@ -43,12 +39,12 @@ pub struct Listing {
     pub identity: Identity,
     /// For how much longer that one waits.
     pub patience: Duration,
-    question: Question,
-    store: Store,
+    pub(crate) question: Question,
+    pub(crate) store: Store,
     /// The time of its newest entry; its own is that of the question.
-    last_entry: ClusterTime,
-    index: u64,
-    stale: bool,
+    pub(crate) last_entry: ClusterTime,
+    pub(crate) index: u64,
+    pub(crate) stale: bool,
 }
 
 /// What is asked, with what only the manager itself knows of the answer.
@@ -64,51 +60,6 @@ pub(crate) enum Question {
     Policies { with: Option<Box<PolicySpec>>, ownership: bool },
     Status { status: Result<Box<ClusterStatus>, ApiError>, unanswered: Vec<Waiting> },
     Explain { reference: Reference, failed: Vec<Message>, stalled: Option<Message> },
-}
-
-impl Manager {
-    /// `None`: this request is answered at once, by [`Manager::view`].
-    pub(crate) fn question_of(&self, request: &Request) -> Option<Question> {
-        Some(match request {
-            Request::ListServices => Question::Services,
-            Request::GetService(reference) => Question::Service(reference.clone()),
-            Request::ListTasks(filter) => Question::Tasks(filter.clone()),
-            Request::ListNodes => Question::Nodes,
-            Request::GetNode(reference) => Question::Node(reference.clone()),
-            Request::ListNetworks => Question::Networks,
-            Request::GetNetwork(reference) => Question::Network(reference.clone()),
-            Request::CheckPolicies { with, ownership } => {
-                Question::Policies { with: with.clone(), ownership: *ownership }
-            }
-            Request::GetStatus => Question::Status {
-                status: self.cluster_status().map(Box::new),
-                unanswered: self.unanswered_waiting(),
-            },
-            Request::Explain(reference) => Question::Explain {
-                reference: reference.clone(),
-                failed: self.failed_requests(reference),
-                stalled: self.stalled().or_else(|| self.restore_notice()),
-            },
-            _ => return None,
-        })
-    }
-
-    pub(crate) fn answer_listing(
-        &mut self,
-        handle: u64,
-        identity: Identity,
-        question: Question,
-        stale: bool,
-    ) {
-        let (store, last_entry, index) = (self.present(), self.store.time(), self.node.applied());
-        let patience = self.queries.deadline(handle).map_or(Duration::ZERO, |at| at.since(self.now.mono));
-        let listing = Listing { handle, identity, patience, question, store, last_entry, index, stale };
-        if self.store.task_count() < MANY_TASKS {
-            self.reply(handle, listing.answer());
-        } else if self.queries.close(handle) {
-            self.act(Action::List(Box::new(listing)));
-        }
-    }
 }
 
 impl Listing {

@@ -13,26 +13,26 @@ use std::{
 };
 
 use model::{
-    access::{UserOrigin, UserRole},
-    audit::About,
     command::Command,
-    id::UserId,
-    login::{
-        LogIn, LogInRequest, LoginMethod, LoginMethodSpec, LoginOffer, Password, Proof, Provider, user_name,
-    },
+    login::{LogInRequest, LoginMethod, LoginOffer, Password, Proof, Provider, user_name},
     message,
     request::{ApiError, ErrorCode, LoginMethodView, RegistrySaid, Request, Waiting},
     status::SubjectKind,
     time::{ClusterTime, Instant},
 };
 use planted::Bug;
+use store::Store;
 
 use crate::{
-    Action, Manager, SpaceState,
-    audit::Asked,
-    issue::{Issue, Subject},
+    Action, LoginAnswer, LoginQuestion, LoginRefusal, Proven, SpaceState,
+    ask::{Ask, Asked},
+    audit::Audit,
+    auth::Auth,
+    certificate_request::{Admitted, Issue, Subject},
+    effects::Effects,
+    pki::Pki,
     proposal::Purpose,
-    query::Ask,
+    raft::Raft,
 };
 
 /// Questions under way at once.
@@ -51,73 +51,6 @@ const MAX_NAMES: usize = 4_096;
 const PATIENCE: Duration = Duration::from_secs(15);
 /// Tokens that were used and name no key, until they have ended.
 const MAX_USED: usize = 4_096;
-/// The one thing that is said of a name and a password.
-pub const WRONG: &str = "the name or the password is wrong";
-
-/// A proof to be judged. It is not to be kept longer than that takes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LoginQuestion {
-    /// By whom, and how.
-    pub method: LoginMethodSpec,
-    /// The password of the account that searches the directory, if one does.
-    pub password: Option<Password>,
-    /// The proof.
-    pub proof: Proof,
-    /// The certificate request that came with it, PEM: a token may name its key.
-    pub csr: String,
-}
-
-/// Who somebody is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proven {
-    /// The name there.
-    pub user: String,
-    /// What tells this person from every other one there, for ever.
-    pub subject: String,
-    /// The groups.
-    pub groups: Vec<String>,
-    /// For a proof that whoever has it could bring again: what tells it from others. It is taken once.
-    pub once: Option<String>,
-}
-
-/// Why a proof was not taken.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LoginRefusal {
-    /// It is none; what whoever brought it may know.
-    Wrong(String),
-    /// It is right, but what it says of the person cannot be used; what that person may know.
-    Unusable(String),
-    /// Nobody could judge it; for admins.
-    Unreachable(String),
-}
-
-/// What became of a proof.
-pub type LoginAnswer = Result<Proven, LoginRefusal>;
-
-/// Whom a login admits.
-#[derive(Debug, Clone)]
-pub(crate) struct Admitted {
-    method: String,
-    set: ClusterTime,
-    subject: String,
-    name: String,
-    roles: Vec<UserRole>,
-}
-
-impl Admitted {
-    pub(crate) fn command(self, id: UserId, serial: u64) -> Command {
-        let Self { method, set, subject, name, roles } = self;
-        Command::LogIn(Box::new(LogIn { id, method, set, subject, name, roles, serial }))
-    }
-
-    pub(crate) fn is(&self, origin: &UserOrigin) -> bool {
-        (&self.method, &self.subject) == (&origin.method, &origin.subject)
-    }
-
-    pub(crate) fn about(&self) -> About {
-        About::new("log in", "user", &self.name)
-    }
-}
 
 struct Open {
     /// All attempts of one login.
@@ -212,29 +145,42 @@ impl Logins {
     }
 }
 
-impl Manager {
+impl Auth {
     /// Takes a login; this member leads and serves.
-    pub(crate) fn log_in(&mut self, ask: Ask) {
+    pub(crate) fn log_in(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        audit: &mut Audit,
+        pki: &Pki,
+        ask: Ask,
+    ) {
         let asked = Asked::of(&ask);
-        if let Err(error) = self.ask_login(ask) {
-            self.refuse(&asked, error);
+        if let Err(error) = self.ask_login(raft, effects, pki, ask) {
+            audit.refuse(raft, effects, &asked, error);
         }
     }
 
-    fn ask_login(&mut self, mut ask: Ask) -> Result<(), ApiError> {
-        if self.space != SpaceState::Enough {
+    fn ask_login(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        mut ask: Ask,
+    ) -> Result<(), ApiError> {
+        if raft.space() != SpaceState::Enough {
             let message = message!(LoginDiskFull);
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         let Request::LogIn(login) = &mut ask.request else {
             return Err(ApiError::internal("a change was taken for a proof"));
         };
-        let now = self.now.mono;
-        let method = self.store.login_method(&login.method).cloned().ok_or_else(|| {
+        let now = raft.now().mono;
+        let method = raft.store().login_method(&login.method).cloned().ok_or_else(|| {
             let message = message!(LoginMethodUnknown { method: login.method });
             ApiError::new(ErrorCode::NotFound, message)
         })?;
-        let password = self.searcher(&method)?;
+        let password = pki.searcher(raft, &method)?;
         let unavailable = || ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged));
         let lead = self.lead.as_mut().ok_or_else(unavailable)?;
         let is_same = |other: &Ask| {
@@ -244,7 +190,7 @@ impl Manager {
         let same = |open: &&mut Open| ask.request_id.is_some() && open.asks.iter().any(is_same);
         // Another attempt of the same login: who judges it is asked once.
         if let Some(open) = lead.logins.open.values_mut().find(same) {
-            open.asks.retain(|other| self.queries.is_open(other.handle));
+            open.asks.retain(|other| effects.is_open(other.handle));
             if open.asks.len() >= MAX_ATTEMPTS {
                 return Err(ApiError::new(ErrorCode::Exhausted, message!(LoginInProgress)));
             }
@@ -279,18 +225,26 @@ impl Manager {
         let proof = std::mem::replace(&mut login.proof, blank);
         let csr = login.csr.clone();
         let LoginMethod { spec, set, .. } = method;
-        let job = self.next_id();
+        let job = effects.next_id();
         let open = Open { asks: vec![ask], method: spec.name.clone(), set, name, until: now + PATIENCE };
         if let Some(lead) = &mut self.lead {
             lead.logins.open.insert(job, open);
         }
         let question = LoginQuestion { method: spec, password, proof, csr };
-        self.act(Action::AskLogin { job, question: Box::new(question) });
+        effects.act(Action::AskLogin { job, question: Box::new(question) });
         Ok(())
     }
 
-    pub(crate) fn on_login_answered(&mut self, job: u64, answer: LoginAnswer) {
-        let at = self.stamps.peek(self.now);
+    pub(crate) fn on_login_answered(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        audit: &mut Audit,
+        pki: &mut Pki,
+        job: u64,
+        answer: LoginAnswer,
+    ) {
+        let at = raft.cluster_time();
         let Some(lead) = &mut self.lead else { return };
         let Some(Open { asks, method, set, name, .. }) = lead.logins.open.remove(&job) else { return };
         let problem = match &answer {
@@ -312,7 +266,7 @@ impl Manager {
             _ => Ok(proven),
         });
         let admitted = match admitted {
-            Ok(proven) => self.admitted(&method, set, proven),
+            Ok(proven) => admit_login(raft.store(), effects, &method, set, proven),
             Err(LoginRefusal::Wrong(why)) => {
                 Err(ApiError::new(ErrorCode::Unauthenticated, message!(LoginRefused { detail: why })))
             }
@@ -320,131 +274,80 @@ impl Manager {
                 Err(ApiError::new(ErrorCode::Denied, message!(LoginUnusable { detail: why })))
             }
             Err(LoginRefusal::Unreachable(why)) => {
-                self.warn(format!("login method {method} cannot judge anybody: {why}"));
+                effects.warn(format!("login method {method} cannot judge anybody: {why}"));
                 let message = message!(LoginMethodUnreachable { method });
                 Err(ApiError::new(ErrorCode::Conflict, message))
             }
         };
         let (mut asks, left): (VecDeque<_>, VecDeque<_>) =
-            asks.into_iter().partition(|ask| self.queries.is_open(ask.handle));
+            asks.into_iter().partition(|ask| effects.is_open(ask.handle));
         // One login is recorded once: its other attempts are answered alike.
         let Some(first) = asks.pop_front() else {
             // Or passwords could be tried without a record.
             let why = message!(LoginAbandoned);
             let error = admitted.err().unwrap_or_else(|| ApiError::new(ErrorCode::Conflict, why));
             if let Some(ask) = left.front() {
-                self.refuse(&Asked::of(ask), error);
+                audit.refuse(raft, effects, &Asked::of(ask), error);
             }
             return;
         };
         match admitted {
             Ok(admitted) => {
                 for ask in std::iter::once(first).chain(asks) {
-                    self.let_in(ask, admitted.clone());
+                    let_in(raft, effects, audit, pki, ask, admitted.clone());
                 }
             }
             Err(error) => {
                 for ask in asks {
-                    self.reply(ask.handle, Err(error.clone()));
+                    effects.reply(ask.handle, Err(error.clone()));
                 }
-                self.refuse(&Asked::of(&first), error);
+                audit.refuse(raft, effects, &Asked::of(&first), error);
             }
-        }
-    }
-
-    /// Which roles the groups of somebody have here.
-    fn admitted(&mut self, method: &str, set: ClusterTime, proven: Proven) -> Result<Admitted, ApiError> {
-        let Proven { user, subject, groups, .. } = proven;
-        let name = user_name(method, &user).map_err(|why| {
-            ApiError::new(ErrorCode::Denied, message!(LoginNameInvalid { method, detail: why }))
-        })?;
-        let is_same = |declared: &&LoginMethod| declared.set == set || planted::is(Bug::StaleLogin);
-        let declared = self.store.login_method(method).filter(is_same);
-        let declared = declared.ok_or_else(|| {
-            let message = message!(LoginMethodChanged { name: method });
-            ApiError::new(ErrorCode::Conflict, message)
-        })?;
-        let roles = declared.spec.roles_of(&groups);
-        let is_directory = matches!(declared.spec.provider, Provider::Ldap(_));
-        let mut outdated = Vec::new();
-        for user in self.store.users() {
-            let Some(origin) = user.origin.as_ref().filter(|origin| origin.method == method) else {
-                continue;
-            };
-            let is_it = origin.subject == subject;
-            // A name means one entry of a directory: the earlier one has moved, or lost the name.
-            let has_moved = is_directory && !is_it && user.spec.name == name;
-            if user.disabled && has_moved && !roles.is_empty() {
-                self.store.known_user(user.id, &name)?;
-            }
-            // The roles of an earlier login end too. A disabled user has none, and stays disabled.
-            if !user.disabled && (has_moved || (is_it && roles.is_empty())) {
-                outdated.push(user.id);
-            }
-        }
-        for id in outdated {
-            self.propose_own(Command::RemoveUser { id }, Purpose::Nobody);
-        }
-        if roles.is_empty() {
-            let none = if groups.is_empty() { " (it names no group at all)" } else { "" };
-            let message = message!(NoRoleForGroups { name, none });
-            return Err(ApiError::new(ErrorCode::Denied, message));
-        }
-        Ok(Admitted { method: method.to_owned(), set, subject, name, roles })
-    }
-
-    fn let_in(&mut self, ask: Ask, admitted: Admitted) {
-        let Request::LogIn(login) = &ask.request else { return };
-        let issue = Issue {
-            handle: ask.handle,
-            request_id: ask.request_id,
-            actor: ask.identity.clone(),
-            csr: login.csr.clone(),
-            subject: Subject::Proven(Box::new(admitted)),
-            origin: ask.origin.clone(),
-            key: None,
-        };
-        if let Err(error) = self.queue_issue(issue) {
-            self.refuse(&Asked::of(&ask), error);
         }
     }
 
     /// Nobody waits longer than the patience, whatever the shell does.
-    pub(crate) fn expire_logins(&mut self) {
-        let now = self.now.mono;
+    pub(crate) fn expire_logins(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        audit: &mut Audit,
+        pki: &mut Pki,
+    ) {
+        let now = raft.now().mono;
         let Some(lead) = &self.lead else { return };
         let late: Vec<u64> =
             lead.logins.open.iter().filter(|(_, open)| open.until <= now).map(|(job, _)| *job).collect();
         for job in late {
             let why = format!("it did not answer within {} s", PATIENCE.as_secs());
-            self.on_login_answered(job, Err(LoginRefusal::Unreachable(why)));
+            self.on_login_answered(raft, effects, audit, pki, job, Err(LoginRefusal::Unreachable(why)));
         }
     }
 
     /// The lead ends: who waits asks the next leader.
-    pub(crate) fn end_logins(&mut self) {
+    pub(crate) fn end_logins(&mut self, effects: &mut Effects) {
         let Some(lead) = &mut self.lead else { return };
         let open = std::mem::take(&mut lead.logins.open);
         for ask in open.into_values().flat_map(|open| open.asks) {
             let message = message!(LeaderChanged);
-            self.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
+            effects.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
         }
     }
 
     /// Methods that could not judge their last login. Why is for admins only.
-    pub(crate) fn logins_waiting(&self) -> impl Iterator<Item = Waiting> {
+    pub(crate) fn logins_waiting(&self, store: &Store) -> impl Iterator<Item = Waiting> {
         self.lead.iter().flat_map(|lead| &lead.logins.said).filter_map(|(name, said)| {
-            self.store.login_method(name).filter(|method| said.problem.is_some() && method.set <= said.at)?;
+            store.login_method(name).filter(|method| said.problem.is_some() && method.set <= said.at)?;
             let why = message!(LoginMethodFailed { name });
             Some(Waiting::new(SubjectKind::Cluster.named(format!("login method {name}")), why, said.at))
         })
     }
 
-    pub(crate) fn login_method_views(&self) -> Vec<LoginMethodView> {
-        let now = if self.lead.is_some() { self.stamps.peek(self.now) } else { self.store.time() };
+    pub(crate) fn login_method_views(&self, raft: &Raft) -> Vec<LoginMethodView> {
+        let now = raft.expiry_time();
         let said = |name: &str| self.lead.as_ref().and_then(|lead| lead.logins.said.get(name).cloned());
         let users = |name: &str| {
-            let origins = self.store.users().iter().filter_map(|user| user.origin.as_ref());
+            let origins = raft.store().users().iter().filter_map(|user| user.origin.as_ref());
             let present = origins.filter(|origin| origin.method == name && origin.expires > now).count();
             u32::try_from(present).unwrap_or(u32::MAX)
         };
@@ -456,12 +359,82 @@ impl Manager {
             // What was seen of an earlier declaration says nothing of this one.
             said: said(&spec.name).filter(|said| said.at >= *set),
         };
-        self.store.login_methods().iter().map(view).collect()
+        raft.store().login_methods().iter().map(view).collect()
     }
+}
 
-    pub(crate) fn login_offers(&self) -> Vec<LoginOffer> {
-        self.store.login_methods().iter().map(|method| method.spec.offer()).collect()
+/// Which roles the groups of somebody have here.
+fn admit_login(
+    store: &Store,
+    effects: &mut Effects,
+    method: &str,
+    set: ClusterTime,
+    proven: Proven,
+) -> Result<Admitted, ApiError> {
+    let Proven { user, subject, groups, .. } = proven;
+    let name = user_name(method, &user).map_err(|why| {
+        ApiError::new(ErrorCode::Denied, message!(LoginNameInvalid { method, detail: why }))
+    })?;
+    let is_same = |declared: &&LoginMethod| declared.set == set || planted::is(Bug::StaleLogin);
+    let declared = store.login_method(method).filter(is_same);
+    let declared = declared.ok_or_else(|| {
+        let message = message!(LoginMethodChanged { name: method });
+        ApiError::new(ErrorCode::Conflict, message)
+    })?;
+    let roles = declared.spec.roles_of(&groups);
+    let is_directory = matches!(declared.spec.provider, Provider::Ldap(_));
+    let mut outdated = Vec::new();
+    for user in store.users() {
+        let Some(origin) = user.origin.as_ref().filter(|origin| origin.method == method) else {
+            continue;
+        };
+        let is_it = origin.subject == subject;
+        // A name means one entry of a directory: the earlier one has moved, or lost the name.
+        let has_moved = is_directory && !is_it && user.spec.name == name;
+        if user.disabled && has_moved && !roles.is_empty() {
+            store.known_user(user.id, &name)?;
+        }
+        // The roles of an earlier login end too. A disabled user has none, and stays disabled.
+        if !user.disabled && (has_moved || (is_it && roles.is_empty())) {
+            outdated.push(user.id);
+        }
     }
+    for id in outdated {
+        effects.propose_own(Command::RemoveUser { id }, Purpose::Nobody);
+    }
+    if roles.is_empty() {
+        let none = if groups.is_empty() { " (it names no group at all)" } else { "" };
+        let message = message!(NoRoleForGroups { name, none });
+        return Err(ApiError::new(ErrorCode::Denied, message));
+    }
+    Ok(Admitted { method: method.to_owned(), set, subject, name, roles })
+}
+
+fn let_in(
+    raft: &Raft,
+    effects: &mut Effects,
+    audit: &mut Audit,
+    pki: &mut Pki,
+    ask: Ask,
+    admitted: Admitted,
+) {
+    let Request::LogIn(login) = &ask.request else { return };
+    let issue = Issue {
+        handle: ask.handle,
+        request_id: ask.request_id,
+        actor: ask.identity.clone(),
+        csr: login.csr.clone(),
+        subject: Subject::Proven(Box::new(admitted)),
+        origin: ask.origin.clone(),
+        key: None,
+    };
+    if let Err(error) = pki.queue_issue(issue) {
+        audit.refuse(raft, effects, &Asked::of(&ask), error);
+    }
+}
+
+pub(crate) fn login_offers(store: &Store) -> Vec<LoginOffer> {
+    store.login_methods().iter().map(|method| method.spec.offer()).collect()
 }
 
 /// The same without what is secret, for what is told of it.

@@ -23,21 +23,25 @@ use std::{
 
 use consensus::{ConfChange, ConfKind, Membership};
 use model::{
+    audit::Verdict,
     cluster::Member,
     command::{Answer, Command},
     id::MemberId,
+    message,
     request::{ApiError, ErrorCode, Reply, Response},
     sealed::KeyId,
     time::Instant,
 };
-
-use model::{message, status::Message};
 use planted::Bug;
+use store::Store;
 
-use crate::{Manager, lead::MEMBERSHIP_EVERY, proposal::Purpose};
+use crate::{
+    SpaceState, ask::Asked, effects::Effects, keys::keeps_active_key, lookup::not_found, members::Members,
+    pki::Pki, proposal::Purpose, raft::Raft,
+};
 
 /// More voters make every change slower and nothing safer; further members stay learners.
-const MAX_VOTERS: usize = 5;
+pub(crate) const MAX_VOTERS: usize = 5;
 /// A learner that lacks fewer entries than this has caught up: they are under way already.
 const CAUGHT_UP: u64 = 64;
 /// A hand-over that takes longer has failed.
@@ -80,13 +84,32 @@ fn difference(now: &Membership, voters: &BTreeSet<MemberId>, learners: &BTreeSet
     ConfChange { changes: promoted.chain(demoted).chain(gone.map(|id| (ConfKind::Gone, *id))).collect() }
 }
 
-impl Manager {
+impl Members {
+    /// The lead is handed over when it is on record who wanted it: afterwards this member writes
+    /// nothing any more. A disk that does not do its work is the reason to hand it over, and
+    /// nothing waits for it.
+    pub(crate) fn note_transfer(
+        &mut self,
+        raft: &mut Raft,
+        effects: &mut Effects,
+        asked: &Asked,
+        to: Option<MemberId>,
+    ) -> Result<(), ApiError> {
+        self.may_transfer(raft, to)?;
+        let writes = raft.space() == SpaceState::Enough && !raft.disks().is_doubtful(raft.now().mono);
+        let recorded = raft.store().audit_ends().is_some() && writes;
+        let note = asked.note(Verdict::Accepted, String::new()).filter(|_| recorded);
+        let Some(note) = note else { return self.begin_transfer(raft, asked.handle, to) };
+        let purpose = Purpose::Transfer { handle: asked.handle, to };
+        effects.propose_for(asked, Command::Audit(vec![note]), purpose)
+    }
+
     /// Proposes the next change of the membership, if one is wanted and none is under way.
-    pub(crate) fn move_membership(&mut self) {
-        let now = self.now.mono;
+    pub(crate) fn move_membership(&mut self, raft: &mut Raft, effects: &mut Effects) {
+        let now = raft.now().mono;
         let Some(lead) = &mut self.lead else { return };
-        let members = || self.store.members().map(|member| member.id);
-        let current = self.node.membership();
+        let members = || raft.store().members().map(|member| member.id);
+        let current = raft.node().membership();
         let settled = current.learners.is_empty()
             && !current.is_joint()
             && current.voters.iter().copied().eq(members());
@@ -95,33 +118,34 @@ impl Manager {
             // A settled membership changes only with an entry, which brings us here anyway.
             lead.membership_at = now + if settled { Duration::from_secs(3_600) } else { MEMBERSHIP_EVERY };
         }
-        if settled || self.node.has_pending_change() {
+        if settled || raft.node().has_pending_change() {
             return;
         }
         if !due {
             lead.membership_at = lead.membership_at.min(now + MEMBERSHIP_EVERY);
         }
         let members: BTreeSet<MemberId> = members().collect();
-        if !members.contains(&self.config.member) {
+        if !members.contains(&raft.config().member) {
             // It was removed, and votes until the voters have changed; another one has to lead that change.
-            if due && let Some(to) = self.best_successor() {
-                self.node.transfer_leader(to);
+            if due && let Some(to) = best_successor(raft) {
+                raft.transfer_leader(to);
             }
             return;
         }
         if current.is_joint() {
             // The library leaves by itself, unless the lead changed in between.
-            let _ = self.node.propose_change(&ConfChange::default());
+            raft.propose_conf_change(&ConfChange::default());
             return;
         }
-        let ready = self.caught_up();
-        let members = &members | &self.kept_places(&ready);
-        let (voters, learners) = target(current, &members, &ready, &self.node.matched(), self.config.member);
+        let ready = caught_up(raft);
+        let members = &members | &kept_places(raft, &ready);
+        let (voters, learners) =
+            target(current, &members, &ready, &raft.node().matched(), raft.config().member);
         let change = difference(current, &voters, &learners);
-        if !change.changes.is_empty() && self.node.propose_change(&change).is_ok() {
+        if !change.changes.is_empty() && raft.propose_conf_change(&change) {
             let names =
                 |set: &BTreeSet<MemberId>| set.iter().map(MemberId::to_string).collect::<Vec<_>>().join(", ");
-            self.notice(format!(
+            effects.notice(format!(
                 "the managers become: voters {}; learners {}",
                 names(&voters),
                 names(&learners)
@@ -129,217 +153,97 @@ impl Manager {
         }
     }
 
-    /// Voters that are gone for good and wait for their successors.
-    fn kept_places(&self, ready: &BTreeSet<MemberId>) -> BTreeSet<MemberId> {
-        let voters = &self.node.membership().voters;
-        let waiting = self.store.members().filter(|m| !ready.contains(&m.id) && !voters.contains(&m.id));
-        let (mut kept, mut unknown) = (BTreeSet::new(), 0);
-        for (member, old) in waiting.filter_map(|member| Some((member, member.replaces?))) {
-            if voters.contains(&old) {
-                kept.insert(old);
-            } else if member.key.is_none() {
-                // The successor of a successor does not say whose place it takes. One that has a
-                // key had caught up once, and is just a learner.
-                unknown += 1;
-            }
-        }
-        if unknown > 0 && ready.is_subset(voters) {
-            let alive = self.alive();
-            let is_open = |id: &MemberId| self.store.member(*id).is_none() && !alive.contains(id);
-            let open: Vec<MemberId> = (voters - &kept).into_iter().filter(is_open).take(unknown).collect();
-            kept.extend(open);
-        }
-        kept
-    }
-
-    /// Whether a manager that lost its log gets a new id: `Some` when it has got it already and was not heard under it.
-    pub(crate) fn may_replace_member(&self, old: MemberId) -> Result<Option<MemberId>, ApiError> {
-        if let Some(known) = self.store.unheard_successor(old) {
-            return Ok(Some(known));
-        }
-        if self.store.member(old).is_none() {
-            return Err(crate::admit::not_found("manager", &old.to_string()));
-        }
-        if old == self.config.member {
-            let message = message!(LeaderCannotBeReplaced);
-            return Err(ApiError::new(ErrorCode::Conflict, message));
-        }
-        let mut alive = self.alive();
-        alive.remove(&old);
-        if self.node.membership().has_quorum(&alive) {
-            return Ok(None);
-        }
-        let message = message!(ReplacementLosesQuorum);
-        Err(ApiError::new(ErrorCode::Unavailable, message))
-    }
-
-    fn caught_up(&self) -> BTreeSet<MemberId> {
-        let last = self.node.committed();
-        let alive = self.alive();
-        let near = |matched: u64| matched > 0 && matched + CAUGHT_UP >= last;
-        let matched = self.node.matched().into_iter();
-        if planted::is(Bug::LearnerCounted) {
-            return matched.map(|(id, _)| id).collect();
-        }
-        let fit = |id: MemberId| alive.contains(&id) && !self.disk_hangs_of(id) && self.keeps_active_key(id);
-        matched.filter(|(id, matched)| near(*matched) && fit(*id)).map(|(id, _)| id).collect()
-    }
-
-    /// Whether a member can be removed without stopping the cluster.
-    pub(crate) fn may_remove_member(&mut self, id: MemberId) -> Result<(), ApiError> {
-        let Some(member) = self.store.member(id) else {
-            return Err(crate::admit::not_found("manager", &id.to_string()));
-        };
-        let name = member.name.clone();
-        let members: BTreeSet<MemberId> =
-            self.store.members().map(|member| member.id).filter(|other| *other != id).collect();
-        if members.is_empty() {
-            let message = message!(OnlyManager { name });
-            return Err(ApiError::new(ErrorCode::Conflict, message));
-        }
-        let mut alive = self.alive();
-        if let Some(lost) = self.lost_key_words().filter(|_| member.key.is_some() && !alive.contains(&id)) {
-            let message = message!(ManagerHasLastKey { cause: lost, name });
-            return Err(ApiError::new(ErrorCode::Conflict, message));
-        }
-        alive.remove(&id);
-        if id == self.config.member {
-            // The lead stays where the next leader would refuse.
-            let is_futile = self.best_successor().is_some() && !self.node.membership().has_quorum(&alive);
-            return Err(if is_futile {
-                self.no_majority(&name, &alive)
-            } else {
-                self.hand_over_before_removal()
-            });
-        }
-        if self.node.membership().is_joint() || self.node.has_pending_change() {
-            // It ends by itself, and nothing that began it has waited for that: clients ask again.
-            let message = message!(MembershipChangeInProgress);
-            return Err(ApiError::new(ErrorCode::Unavailable, message));
-        }
-        let current = self.node.membership();
-        let (voters, learners) =
-            target(current, &members, &self.caught_up(), &self.node.matched(), self.config.member);
-        let after = Membership { voters, learners, ..Membership::default() };
-        if current.has_quorum(&alive) && after.has_quorum(&alive) {
-            return Ok(());
-        }
-        Err(self.no_majority(&name, &alive))
-    }
-
-    fn name_of(&self, id: MemberId) -> String {
-        self.store.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
-    }
-
-    /// The refusal to remove a manager while only the others of `alive` are heard.
-    fn no_majority(&self, name: &str, alive: &BTreeSet<MemberId>) -> ApiError {
-        let up = alive.iter().map(|id| self.name_of(*id)).collect::<Vec<_>>().join(", ");
-        let message = message!(RemovalLosesQuorum { name, up });
-        ApiError::new(ErrorCode::Conflict, message)
-    }
-
-    fn hand_over_before_removal(&mut self) -> ApiError {
-        match self.best_successor() {
-            Some(to) => {
-                self.node.transfer_leader(to);
-                let message = message!(LeaderHandsOverFirst { to });
-                ApiError::new(ErrorCode::Unavailable, message)
-            }
-            None => ApiError::new(ErrorCode::Conflict, message!(LeaderHasNoSuccessor)),
-        }
-    }
-
-    /// The reachable voter whose log reaches furthest, one whose disk works if there is any.
-    fn best_successor(&self) -> Option<MemberId> {
-        let voters = &self.node.membership().voters;
-        let alive = self.alive();
-        let others = self
-            .node
-            .matched()
-            .into_iter()
-            .filter(|(id, _)| *id != self.config.member && alive.contains(id) && voters.contains(id));
-        let works = |id: MemberId| self.disks.trouble_of(id, self.now.mono).is_none();
-        others.max_by_key(|(id, matched)| (works(*id), *matched, std::cmp::Reverse(*id))).map(|(id, _)| id)
-    }
-
     /// To whom the lead can be handed over now.
-    pub(crate) fn may_transfer(&self, to: Option<MemberId>) -> Result<MemberId, ApiError> {
+    fn may_transfer(&self, raft: &Raft, to: Option<MemberId>) -> Result<MemberId, ApiError> {
         if let Some(transfer) = &self.transfer {
             // A client's retry meets its own first attempt.
             let code = if to == Some(transfer.to) { ErrorCode::Unavailable } else { ErrorCode::Conflict };
             return Err(ApiError::new(code, message!(TransferInProgress)));
         }
-        let Some(to) = to.or_else(|| self.best_successor()) else {
+        let Some(to) = to.or_else(|| best_successor(raft)) else {
             let message = message!(NoTransferTarget);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         };
-        if self.store.member(to).is_none() {
-            return Err(crate::admit::not_found("manager", &to.to_string()));
+        if raft.store().member(to).is_none() {
+            return Err(not_found("manager", &to.to_string()));
         }
-        let name = self.name_of(to);
-        if !self.node.membership().voters.contains(&to) {
+        let name = name_of(raft.store(), to);
+        if !raft.node().membership().voters.contains(&to) {
             let message = message!(TransferToLearner { name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        let heard = self.heard.get(&to).copied().max(self.lead.as_ref().map(|lead| lead.began));
-        if to != self.config.member && heard.is_some_and(|at| self.now.mono.since(at) > TRANSFER_WITHIN) {
+        if to != raft.config().member && raft.silent_for(to) > TRANSFER_WITHIN {
             let message = message!(TransferTargetUnreachable { name });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        if let Some((trouble, _)) = self.disks.trouble_of(to, self.now.mono) {
+        if let Some((trouble, _)) = raft.disks().trouble_of(to, raft.now().mono) {
             let message = message!(TransferTargetDisk { name, trouble: trouble.words() });
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         Ok(to)
     }
 
-    pub(crate) fn begin_transfer(&mut self, handle: u64, to: Option<MemberId>) -> Result<(), ApiError> {
-        let to = self.may_transfer(to)?;
-        self.node.transfer_leader(to);
-        self.transfer = Some(Transfer { handle, to, until: self.now.mono + TRANSFER_WITHIN });
+    pub(crate) fn begin_transfer(
+        &mut self,
+        raft: &mut Raft,
+        handle: u64,
+        to: Option<MemberId>,
+    ) -> Result<(), ApiError> {
+        let to = self.may_transfer(raft, to)?;
+        raft.transfer_leader(to);
+        self.transfer = Some(Transfer { handle, to, until: raft.now().mono + TRANSFER_WITHIN });
         Ok(())
     }
 
     /// Answers the client that waits for a hand-over, once it is clear how it ended.
-    pub(crate) fn watch_transfer(&mut self) {
+    pub(crate) fn watch_transfer(&mut self, raft: &Raft, effects: &mut Effects) {
         let Some(transfer) = &self.transfer else { return };
         let Transfer { handle, to, until } = *transfer;
-        let leader = self.node.leader();
-        let leads = self.node.role() == consensus::Role::Leader;
+        let leader = raft.node().leader();
+        let leads = raft.node().role() == consensus::Role::Leader;
         let result = if leader == Some(to) {
-            let index = self.node.applied();
+            let index = raft.node().applied();
             Ok(Reply { response: Response::Changed { answer: Answer::Done, index }, index, stale: false })
-        } else if (leads && !self.node.is_transferring()) || self.now.mono >= until {
-            let message = message!(TransferTimeout { name: self.name_of(to) });
+        } else if (leads && !raft.node().is_transferring()) || raft.now().mono >= until {
+            let message = message!(TransferTimeout { name: name_of(raft.store(), to) });
             Err(ApiError::new(ErrorCode::Unavailable, message))
         } else {
             return;
         };
         self.transfer = None;
-        self.reply(handle, result);
+        effects.reply(handle, result);
     }
 
     /// A follower says where it is reached and what it runs.
     pub(crate) fn on_about(
         &mut self,
+        store: &Store,
+        effects: &mut Effects,
         member: MemberId,
         address: String,
         version: String,
         key: Option<KeyId>,
     ) {
-        let known = self.store.member(member);
+        let known = store.member(member);
         let Some(lead) = &mut self.lead else { return };
         let differs =
             |known: &Member| (&known.address, &known.version) != (&address, &version) || key > known.key;
         if known.is_some_and(differs) && lead.about.insert(member) {
             let command = Command::UpdateMember { id: member, address, version, key };
-            self.propose_own(command, Purpose::About { member });
+            effects.propose_own(command, Purpose::About { member });
         }
     }
 
-    pub(crate) fn record_own_address(&mut self) {
-        let (address, version) = (self.config.address.clone(), self.config.version.clone());
-        self.on_about(self.config.member, address, version, self.held_key());
+    pub(crate) fn record_own_address(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
+        let (address, version) = (raft.config().address.clone(), raft.config().version.clone());
+        self.on_about(
+            raft.store(),
+            effects,
+            raft.config().member,
+            address,
+            version,
+            pki.held_key(raft.store()),
+        );
     }
 
     pub(crate) fn on_about_recorded(&mut self, member: MemberId) {
@@ -347,34 +251,144 @@ impl Manager {
             lead.about.remove(&member);
         }
     }
+}
 
-    /// A voter that this leader does not hear.
-    fn silent_voter(&self) -> Option<&Member> {
-        let (alive, voters) = (self.alive(), &self.node.membership().voters);
-        let silent = |member: &&Member| voters.contains(&member.id) && !alive.contains(&member.id);
-        self.store.members().find(silent).filter(|_| self.lead.is_some())
+/// Voters that are gone for good and wait for their successors.
+fn kept_places(raft: &Raft, ready: &BTreeSet<MemberId>) -> BTreeSet<MemberId> {
+    let voters = &raft.node().membership().voters;
+    let waiting = raft.store().members().filter(|m| !ready.contains(&m.id) && !voters.contains(&m.id));
+    let (mut kept, mut unknown) = (BTreeSet::new(), 0);
+    for (member, old) in waiting.filter_map(|member| Some((member, member.replaces?))) {
+        if voters.contains(&old) {
+            kept.insert(old);
+        } else if member.key.is_none() {
+            // The successor of a successor does not say whose place it takes. One that has a
+            // key had caught up once, and is just a learner.
+            unknown += 1;
+        }
     }
+    if unknown > 0 && ready.is_subset(voters) {
+        let alive = raft.alive();
+        let is_open = |id: &MemberId| raft.store().member(*id).is_none() && !alive.contains(id);
+        let open: Vec<MemberId> = (voters - &kept).into_iter().filter(is_open).take(unknown).collect();
+        kept.extend(open);
+    }
+    kept
+}
 
-    /// What an admin must know about the number of managers; `None` when it is right.
-    pub(crate) fn membership_advice(&self) -> Option<Message> {
-        let members: BTreeMap<MemberId, ()> = self.store.members().map(|member| (member.id, ())).collect();
-        let current = self.node.membership();
-        let learners = current.learners.len();
-        let text = match (members.len(), learners) {
-            (_, 0) => return None,
-            (2, _) => {
-                message!(TwoManagers)
-            }
-            (count, _) if count > MAX_VOTERS => message!(TooManyVoters { count, max: MAX_VOTERS }),
-            (count, _) if count.is_multiple_of(2) => match self.silent_voter() {
-                Some(Member { id, name, .. }) => message!(VoterUnreachable { count, name, id }),
-                None => message!(EvenManagerCount { count }),
-            },
-            (count, learners) => message!(LearnersCatchingUp { count, learners }),
-        };
-        Some(text)
+/// Whether a manager that lost its log gets a new id: `Some` when it has got it already and was not heard under it.
+pub(crate) fn may_replace_member(raft: &Raft, old: MemberId) -> Result<Option<MemberId>, ApiError> {
+    if let Some(known) = raft.store().unheard_successor(old) {
+        return Ok(Some(known));
+    }
+    if raft.store().member(old).is_none() {
+        return Err(not_found("manager", &old.to_string()));
+    }
+    if old == raft.config().member {
+        let message = message!(LeaderCannotBeReplaced);
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    let mut alive = raft.alive();
+    alive.remove(&old);
+    if raft.node().membership().has_quorum(&alive) {
+        return Ok(None);
+    }
+    let message = message!(ReplacementLosesQuorum);
+    Err(ApiError::new(ErrorCode::Unavailable, message))
+}
+
+fn caught_up(raft: &Raft) -> BTreeSet<MemberId> {
+    let last = raft.node().committed();
+    let alive = raft.alive();
+    let near = |matched: u64| matched > 0 && matched + CAUGHT_UP >= last;
+    let matched = raft.node().matched().into_iter();
+    if planted::is(Bug::LearnerCounted) {
+        return matched.map(|(id, _)| id).collect();
+    }
+    let fit =
+        |id: MemberId| alive.contains(&id) && !raft.disk_hangs_of(id) && keeps_active_key(raft.store(), id);
+    matched.filter(|(id, matched)| near(*matched) && fit(*id)).map(|(id, _)| id).collect()
+}
+
+/// Whether a member can be removed without stopping the cluster.
+pub(crate) fn may_remove_member(raft: &mut Raft, pki: &Pki, id: MemberId) -> Result<(), ApiError> {
+    let Some(member) = raft.store().member(id) else {
+        return Err(not_found("manager", &id.to_string()));
+    };
+    let name = member.name.clone();
+    let members: BTreeSet<MemberId> =
+        raft.store().members().map(|member| member.id).filter(|other| *other != id).collect();
+    if members.is_empty() {
+        let message = message!(OnlyManager { name });
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    let mut alive = raft.alive();
+    if let Some(lost) = pki.lost_key_words(raft).filter(|_| member.key.is_some() && !alive.contains(&id)) {
+        let message = message!(ManagerHasLastKey { cause: lost, name });
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    alive.remove(&id);
+    if id == raft.config().member {
+        // The lead stays where the next leader would refuse.
+        let is_futile = best_successor(raft).is_some() && !raft.node().membership().has_quorum(&alive);
+        return Err(if is_futile {
+            no_majority(raft.store(), &name, &alive)
+        } else {
+            hand_over_before_removal(raft)
+        });
+    }
+    if raft.node().membership().is_joint() || raft.node().has_pending_change() {
+        // It ends by itself, and nothing that began it has waited for that: clients ask again.
+        let message = message!(MembershipChangeInProgress);
+        return Err(ApiError::new(ErrorCode::Unavailable, message));
+    }
+    let current = raft.node().membership();
+    let (voters, learners) =
+        target(current, &members, &caught_up(raft), &raft.node().matched(), raft.config().member);
+    let after = Membership { voters, learners, ..Membership::default() };
+    if current.has_quorum(&alive) && after.has_quorum(&alive) {
+        return Ok(());
+    }
+    Err(no_majority(raft.store(), &name, &alive))
+}
+
+fn name_of(store: &Store, id: MemberId) -> String {
+    store.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
+}
+
+/// The refusal to remove a manager while only the others of `alive` are heard.
+fn no_majority(store: &Store, name: &str, alive: &BTreeSet<MemberId>) -> ApiError {
+    let up = alive.iter().map(|id| name_of(store, *id)).collect::<Vec<_>>().join(", ");
+    let message = message!(RemovalLosesQuorum { name, up });
+    ApiError::new(ErrorCode::Conflict, message)
+}
+
+fn hand_over_before_removal(raft: &mut Raft) -> ApiError {
+    match best_successor(raft) {
+        Some(to) => {
+            raft.transfer_leader(to);
+            let message = message!(LeaderHandsOverFirst { to });
+            ApiError::new(ErrorCode::Unavailable, message)
+        }
+        None => ApiError::new(ErrorCode::Conflict, message!(LeaderHasNoSuccessor)),
     }
 }
+
+/// The reachable voter whose log reaches furthest, one whose disk works if there is any.
+fn best_successor(raft: &Raft) -> Option<MemberId> {
+    let voters = &raft.node().membership().voters;
+    let alive = raft.alive();
+    let others = raft
+        .node()
+        .matched()
+        .into_iter()
+        .filter(|(id, _)| *id != raft.config().member && alive.contains(id) && voters.contains(id));
+    let works = |id: MemberId| raft.disks().trouble_of(id, raft.now().mono).is_none();
+    others.max_by_key(|(id, matched)| (works(*id), *matched, std::cmp::Reverse(*id))).map(|(id, _)| id)
+}
+
+/// How often the leader looks whether a learner has caught up.
+pub(crate) const MEMBERSHIP_EVERY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

@@ -1,14 +1,19 @@
 //! What members say to each other: Raft's messages, and a few words of our own.
 
+use std::{collections::BTreeSet, time::Duration};
+
 use bytes::Bytes;
 use consensus::message::Kind;
 use model::{
     id::MemberId,
+    identity::Identity,
+    message,
+    request::{ApiError, ErrorCode},
     sealed::{Clear, KeyId},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, Manager, disk::DiskTrouble, hashes::Report, records};
+use crate::{Action, disk::DiskTrouble, effects::Effects, raft::Raft, records};
 
 /// One message between members.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -57,15 +62,18 @@ pub(crate) enum PeerMessage {
     Keys(Vec<(KeyId, Clear)>),
 }
 
-impl Manager {
-    pub(crate) fn send_peer(&mut self, to: MemberId, message: &PeerMessage) {
-        self.act(Action::SendPeer { to, bytes: proto::codec::encode(message) });
+impl Raft {
+    /// How long this leader has not heard a member; no longer than it leads.
+    pub(crate) fn silent_for(&self, member: MemberId) -> Duration {
+        let began = self.lead_began();
+        let heard = self.heard.get(&member).copied().unwrap_or(began);
+        self.now.mono.since(heard.max(began))
     }
 
     /// Heartbeats tell the time: a quiet cluster writes no entry for days, and a member that was
     /// started or woken meanwhile would lead by its own clock. Votes tell it too, for one that is
     /// elected before it has heard a heartbeat.
-    pub(crate) fn send_raft(&mut self, to: MemberId, mut message: consensus::Message) {
+    pub(crate) fn send_raft(&mut self, effects: &mut Effects, to: MemberId, mut message: consensus::Message) {
         if let consensus::Message::Raft(raft) = &mut message {
             if raft.kind == Kind::Heartbeat && self.lead.is_some() {
                 raft.time = Some(self.stamps.take(self.now));
@@ -73,38 +81,10 @@ impl Manager {
                 raft.time = self.stamps.known(self.now);
             }
         }
-        self.send_peer(to, &PeerMessage::Raft(Box::new(message)));
+        send_peer(effects, to, &PeerMessage::Raft(Box::new(message)));
     }
 
-    pub(crate) fn on_peer(&mut self, from: MemberId, bytes: &Bytes) {
-        if self.is_gone(from) {
-            return;
-        }
-        let message = match proto::codec::decode::<PeerMessage>(bytes) {
-            Ok(message) => message,
-            Err(error) => return self.warn(format!("member {from} sent what cannot be read: {error}")),
-        };
-        match message {
-            PeerMessage::Raft(message) => {
-                self.on_raft(from, *message);
-                self.halt_under_unsupported_leader();
-            }
-            PeerMessage::About { address, version, key, disk, backs_up } => {
-                if backs_up {
-                    self.on_schedule_heard();
-                }
-                self.disks.hear(from, disk, self.now.mono);
-                self.note_address(from, &address);
-                self.on_about(from, address, version, key);
-            }
-            PeerMessage::Hash { index, hash, version } => self.on_hash(from, index, Report { hash, version }),
-            PeerMessage::Diverged { index, hash } => self.on_diverged(index, hash),
-            PeerMessage::WantKeys => self.on_want_keys(from),
-            PeerMessage::Keys(keys) => self.on_keys(&keys),
-        }
-    }
-
-    fn on_raft(&mut self, from: MemberId, message: consensus::Message) {
+    pub(crate) fn on_raft(&mut self, effects: &mut Effects, from: MemberId, message: consensus::Message) {
         if let consensus::Message::Raft(raft) = &message
             && let Some(time) = raft.time
             && raft.term >= self.node.term()
@@ -128,15 +108,70 @@ impl Manager {
                     self.node.install(snapshot)
                 }
                 Err(error) => {
-                    return self.warn(format!("the snapshot of member {from} cannot be read: {error}"));
+                    return effects.warn(format!("the snapshot of member {from} cannot be read: {error}"));
                 }
             },
             Err(refused) => Err(refused),
         };
         match outcome {
             Ok(()) => {}
-            Err(refused @ consensus::Refused::LostEntries { .. }) => self.halt(refused.to_string()),
-            Err(refused @ consensus::Refused::OutOfRange { .. }) => self.warn(refused.to_string()),
+            Err(refused @ consensus::Refused::LostEntries { .. }) => effects.halt(refused.to_string()),
+            Err(refused @ consensus::Refused::OutOfRange { .. }) => effects.warn(refused.to_string()),
         }
     }
+
+    /// Decodes a peer's message. Returns `None` if it is unreadable or its sender was removed.
+    pub(crate) fn receive(
+        &mut self,
+        effects: &mut Effects,
+        from: MemberId,
+        bytes: &Bytes,
+    ) -> Option<PeerMessage> {
+        self.heard.insert(from, self.now.mono);
+        if self.is_gone(from) {
+            return None;
+        }
+        let decoded = proto::codec::decode::<PeerMessage>(bytes);
+        decoded.map_err(|error| effects.warn(format!("member {from} sent what cannot be read: {error}"))).ok()
+    }
+
+    pub(crate) fn on_peer_unreachable(&mut self, member: MemberId) {
+        self.node.unreachable(member);
+    }
+
+    /// A peer has said how its disk is.
+    pub(crate) fn on_peer_disk(&mut self, member: MemberId, trouble: Option<DiskTrouble>) {
+        self.disks.hear(member, trouble, self.now.mono);
+    }
+
+    /// Who leads instead.
+    pub(crate) fn refer(&self) -> ApiError {
+        match self.node.leader().filter(|leader| *leader != self.config.member) {
+            Some(leader) => ApiError {
+                leader: Some(leader),
+                ..ApiError::new(ErrorCode::NotLeader, message!(NotLeader { leader }))
+            },
+            None => ApiError::new(ErrorCode::Unavailable, message!(NoLeader)),
+        }
+    }
+
+    /// The members that were heard lately, this one included. A leader hears each with every heartbeat.
+    pub(crate) fn alive(&self) -> BTreeSet<MemberId> {
+        let knobs = &self.config.knobs;
+        let patience = knobs.tick * (knobs.election_ticks + knobs.election_spread);
+        let lately = self.heard.iter().filter(|(_, at)| self.now.mono.since(**at) <= patience);
+        lately.map(|(id, _)| *id).chain([self.config.member]).collect()
+    }
+
+    /// Whether a member's record went, and its vote too: the change of the voters may need the vote of the very member that
+    /// it takes out, when another one fails just then. (A successor's record stands for the vote of one that lost its log.)
+    pub(crate) fn is_gone(&self, id: MemberId) -> bool {
+        let replaced = || self.store.members().any(|member| member.replaces == Some(id));
+        let counts = || self.node.membership().contains(id) && !replaced();
+        self.store.is_revoked(&Identity::Manager(id)) && !counts()
+    }
+}
+
+pub(crate) fn send_peer(effects: &mut Effects, to: MemberId, message: &PeerMessage) {
+    effects.act(Action::SendPeer { to, bytes: proto::codec::encode(message) });
 }

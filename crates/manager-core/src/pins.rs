@@ -24,12 +24,15 @@ use model::{
     registry::{DefaultRegistry, ImageName, is_digest, names_contents, tells_registry},
     service::{ImagePin, Service, TaskTemplate, TemplateVersion},
     session::ManagerMessage,
-    task::{Task, TaskState},
+    task::Task,
     time::Instant,
 };
 use store::Store;
 
-use crate::{Action, Manager, proposal::Purpose};
+use crate::{
+    Action, agents::Agents, dispatch::PinState, effects::Effects, images::Images, pki::Pki,
+    proposal::Purpose, raft::Raft,
+};
 
 pub(crate) type Key = (ServiceId, TemplateVersion);
 
@@ -67,14 +70,6 @@ pub(crate) struct Pins {
 
 /// The ids of an image other than its pin, each with the nodes that have run it.
 type Seen = BTreeMap<Arc<str>, BTreeSet<NodeId>>;
-
-/// What an assignment can say of its image.
-pub(crate) enum PinState {
-    /// This.
-    Known(Option<ImagePin>),
-    /// Wait for the answer.
-    Asked,
-}
 
 impl Pins {
     /// A service changed: what it no longer has, or has the answer to, is forgotten.
@@ -182,28 +177,54 @@ fn pause(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(doubled).min(LONGEST_PAUSE)
 }
 
-impl Manager {
-    pub(crate) fn pin_for(&mut self, task: &Task, connection: u64, fresh: bool) -> PinState {
-        let begun = !fresh || task.observed.state != TaskState::Assigned;
-        self.pin_of((task.service, task.template), connection, begun)
-    }
+/// An answer to the question what a tag means.
+pub(crate) struct Resolution<'a> {
+    /// The connection of the node that answers; `None` for the registry.
+    pub(crate) from: Option<u64>,
+    pub(crate) image: &'a str,
+    pub(crate) outcome: Result<ImagePin, String>,
+}
 
+/// The connection of another node to ask, if the node at `from` has answered with the build of an
+/// older release, as a workstation does that was off when the next one was loaded. A node that has
+/// run the previous release knows better, also if the tag was moved back on purpose.
+fn newer_node(store: &Store, agents: &Agents, key: Key, answer: &ImagePin, from: u64) -> Option<u64> {
+    let service = store.service(key.0)?;
+    let image = &service.template_of(key.1)?.container.image;
+    let last = pin_before(service, key.1, |other| other.container.image == *image)?;
+    let (ImagePin::LocalId(id), ImagePin::LocalId(last)) = (answer, last) else { return None };
+    let is_old = id != last && service.pins.values().any(|pin| pin == answer);
+    let ran = store.tasks_of_service(key.0).filter(|task| is_old && *task.observed.image == **last);
+    let can_say = |task: &&Task| task.node.and_then(|id| store.node(id)).is_some_and(|it| it.facts.engine_ok);
+    let others: Vec<u64> = ran.filter(can_say).filter_map(|task| agents.connection_of(task.node)).collect();
+    others.first().copied().filter(|_| !others.contains(&from))
+}
+
+impl Images {
     /// Keeps what a registry said when a release was admitted. Its first task may come days later,
     /// after a freeze or from zero replicas, when the tag means an image that nobody has deployed.
-    pub(crate) fn pin_as_admitted(&mut self) {
+    pub(crate) fn pin_as_admitted(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
         let Some(lead) = &mut self.lead else { return };
         for id in std::mem::take(&mut lead.pins.changed) {
-            let Some(service) = self.store.service(id) else { continue };
-            if self.just_said(id, &service.spec.template.container.image).is_some() {
+            let Some(service) = raft.store().service(id) else { continue };
+            if self.just_said(raft, id, &service.spec.template.container.image).is_some() {
                 // With an answer at hand no node is asked.
-                self.pin_of((id, service.template), 0, true);
+                self.pin_of(raft, effects, pki, (id, service.template), 0, true);
             }
         }
     }
 
     /// What a template's tag means. `begun`: what is there does not wait for the answer.
-    pub(crate) fn pin_of(&mut self, key: Key, connection: u64, begun: bool) -> PinState {
-        let Some(service) = self.store.service(key.0) else { return PinState::Known(None) };
+    pub(crate) fn pin_of(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        key: Key,
+        connection: u64,
+        begun: bool,
+    ) -> PinState {
+        let Some(service) = raft.store().service(key.0) else { return PinState::Known(None) };
         if let Some(pin) = service.pins.get(&key.1) {
             return PinState::Known(Some(pin.clone()));
         }
@@ -212,9 +233,9 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return PinState::Known(None) };
         let ask = lead.pins.asked.get(&key).copied().unwrap_or(Ask::Due { failures: 0 });
         if let Ask::Due { failures } = ask {
-            let known = pin_kept(service, key.1).or_else(|| self.just_said(key.0, &image));
-            let asked_node = known.is_none() && self.ask_for_pin(key, &image, connection);
-            let knobs = &self.config.knobs;
+            let known = pin_kept(service, key.1).or_else(|| self.just_said(raft, key.0, &image));
+            let asked_node = known.is_none() && self.ask_for_pin(raft, effects, pki, key, &image, connection);
+            let knobs = &raft.config().knobs;
             // A registry that does not answer is given up first, and a node asked instead.
             let patience = match (asked_node, failures) {
                 (false, _) => knobs.registry_patience * 2,
@@ -222,13 +243,13 @@ impl Manager {
                 // No task waits any more, and a node gives a slow registry half a minute.
                 (true, _) => knobs.pin_patience * 12,
             };
-            let (until, connection) = (self.now.mono + patience, asked_node.then_some(connection));
+            let (until, connection) = (raft.now().mono + patience, asked_node.then_some(connection));
             if let Some(lead) = &mut self.lead {
                 lead.pins.asked.insert(key, Ask::Waiting { connection, until, failures });
             }
             if let Some(pin) = known {
                 let (service, template) = key;
-                self.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
+                effects.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
             }
         }
         if begun || ask.failures() > 0 { PinState::Known(None) } else { PinState::Asked }
@@ -238,38 +259,45 @@ impl Manager {
     /// engines with another image store than the one that was asked have another id for it. So a
     /// way back leads to the same image everywhere, whatever its tag means by now.
     /// See `tests/upstream/docker-one-archive-two-image-ids.sh`.
-    pub(crate) fn other_ids(&mut self, key: Key, node: NodeId) -> Vec<String> {
+    pub(crate) fn ids_of_pin(&mut self, store: &Store, key: Key, node: NodeId) -> Vec<String> {
         let Some(Pins { seen, seen_at, .. }) = self.lead.as_mut().map(|lead| &mut lead.pins) else {
             return Vec::new();
         };
-        if std::mem::replace(seen_at, self.store.applied()) != *seen_at {
+        if std::mem::replace(seen_at, store.applied()) != *seen_at {
             seen.clear();
         }
-        let ids = seen.entry(key).or_insert_with(|| ids_seen(&self.store, key));
+        let ids = seen.entry(key).or_insert_with(|| ids_seen(store, key));
         let of = |own: bool| ids.iter().filter(move |(_, nodes)| nodes.contains(&node) == own);
         of(true).chain(of(false)).map(|(id, _)| id.to_string()).take(MAX_IDS).collect()
     }
 
     /// Has somebody asked what a tag means. Whether it was a node.
-    fn ask_for_pin(&mut self, key: Key, image: &str, connection: u64) -> bool {
-        if tells_registry(image) && self.resolve_at_registry(image) {
+    fn ask_for_pin(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        key: Key,
+        image: &str,
+        connection: u64,
+    ) -> bool {
+        if tells_registry(image) && self.resolve_at_registry(raft, effects, pki, image) {
             return false;
         }
-        let (registry, current) = (self.store.default_registry(), last_digest(&self.store, key).is_some());
+        let (registry, current) = (raft.store().default_registry(), last_digest(raft.store(), key).is_some());
         let message = ManagerMessage::ResolveImage { image: image.to_owned(), registry, current };
-        self.act(Action::SendAgent { connection, message });
+        effects.act(Action::SendAgent { connection, message });
         true
     }
 
     /// What was said of a service's tag within the last moments.
-    pub(crate) fn just_said(&self, service: ServiceId, image: &str) -> Option<ImagePin> {
-        self.lead.as_ref()?.registries.fresh(image, Some(service), self.now.mono).cloned()
+    pub(crate) fn just_said(&self, raft: &Raft, service: ServiceId, image: &str) -> Option<ImagePin> {
+        self.lead.as_ref()?.registries.fresh(image, Some(service), raft.now().mono).cloned()
     }
 
     /// The registry could not say what a tag means.
-    pub(crate) fn ask_nodes_instead(&mut self, image: &str) {
-        let store = self.store.clone();
-        self.change_asked(|(service, template), ask| {
+    pub(crate) fn ask_nodes_instead(&mut self, store: &Store, agents: &mut Agents, image: &str) {
+        self.change_asked(store, agents, |(service, template), ask| {
             let template = store.service(*service).and_then(|service| service.template_of(*template));
             let same = template.is_some_and(|template| template.container.image == image);
             let waits = matches!(ask, Ask::Waiting { connection: None, .. });
@@ -277,15 +305,19 @@ impl Manager {
         });
     }
 
-    /// What an image means, as its registry says (`from` is `None`) or a node, of which only what it was asked for is taken.
+    /// Takes what a registry or a node says that a tag means. Of a node's answer, only the part that
+    /// the node was asked for is used.
     pub(crate) fn on_image_resolved(
         &mut self,
-        from: Option<u64>,
-        image: &str,
-        outcome: Result<ImagePin, String>,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        agents: &mut Agents,
+        resolution: Resolution<'_>,
     ) {
+        let (store, Resolution { from, image, outcome }) = (raft.store(), resolution);
         if let Some(connection) = from {
-            self.node_said(connection, image, &outcome);
+            self.node_said(raft, effects, pki, connection, image, &outcome);
         }
         let asked = |ask: &Ask| {
             from.is_none() || matches!(ask, Ask::Waiting { connection, .. } if *connection == from)
@@ -293,7 +325,7 @@ impl Manager {
         let asks = self.lead.iter().flat_map(|lead| &lead.pins.asked);
         let keys: Vec<Key> = asks.filter(|(_, ask)| asked(ask)).map(|(key, _)| *key).collect();
         let same = keys.into_iter().filter(|(service, template)| {
-            let template = self.store.service(*service).and_then(|service| service.template_of(*template));
+            let template = store.service(*service).and_then(|service| service.template_of(*template));
             template.is_some_and(|template| template.container.image == image)
         });
         let mut same: Vec<Key> = same.collect();
@@ -302,114 +334,124 @@ impl Manager {
             let first =
                 self.lead.as_mut().and_then(|lead| lead.pins.first_answers.remove(&(service, template)));
             let Some(pin) = first.filter(|_| outcome.is_err()) else { return true };
-            self.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
+            effects.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
             false
         });
         if same.is_empty() {
             return;
         }
-        match outcome.and_then(|pin| sound(image, pin, &self.store.default_registry())) {
+        match outcome.and_then(|pin| sound(image, pin, &store.default_registry())) {
             Ok(pin) => {
                 for (service, template) in same {
-                    if from.is_some_and(|from| self.ask_newer_node((service, template), &pin, from)) {
+                    let key = (service, template);
+                    if let Some(other) = from.and_then(|from| newer_node(store, agents, key, &pin, from)) {
+                        let connection =
+                            self.ask_for_pin(raft, effects, pki, key, image, other).then_some(other);
+                        self.await_second_answer(raft, agents, key, connection, pin.clone());
                         continue;
                     }
                     let command = Command::PinImage { service, template, pin: pin.clone() };
-                    self.propose_own(command, Purpose::Nobody);
+                    effects.propose_own(command, Purpose::Nobody);
                 }
             }
             // The node does not have it either: then it may be the default registry's.
-            Err(_) if from.is_some() && !tells_registry(image) && self.resolve_at_registry(image) => {
-                let until = self.now.mono + self.config.knobs.registry_patience * 2;
-                self.change_asked(|key, ask| {
+            Err(_)
+                if from.is_some()
+                    && !tells_registry(image)
+                    && self.resolve_at_registry(raft, effects, pki, image) =>
+            {
+                let until = raft.now().mono + raft.config().knobs.registry_patience * 2;
+                self.change_asked(store, agents, |key, ask| {
                     let failures = ask.failures();
                     same.contains(key).then_some(Ask::Waiting { connection: None, until, failures })
                 });
             }
-            Err(why) => self.nobody_knows(image, &why, same),
+            Err(why) => self.nobody_knows(raft, effects, agents, image, &why, same),
         }
     }
 
-    /// Whether another node is asked, since the one `from` has answered with the build of an older
-    /// release, as a workstation does that was off when the next one was loaded. One that has run
-    /// the release before knows better, also if the tag was moved back on purpose.
-    fn ask_newer_node(&mut self, key: Key, answer: &ImagePin, from: u64) -> bool {
-        let newer = || {
-            let service = self.store.service(key.0)?;
-            let image = &service.template_of(key.1)?.container.image;
-            let last = pin_before(service, key.1, |other| other.container.image == *image)?;
-            let (ImagePin::LocalId(id), ImagePin::LocalId(last)) = (answer, last) else { return None };
-            let is_old = id != last && service.pins.values().any(|pin| pin == answer);
-            let ran =
-                self.store.tasks_of_service(key.0).filter(|task| is_old && *task.observed.image == **last);
-            let can_say = |task: &&Task| {
-                task.node.and_then(|id| self.store.node(id)).is_some_and(|it| it.facts.engine_ok)
-            };
-            let others: Vec<u64> =
-                ran.filter(can_say).filter_map(|task| Some(self.agent_of(task.node)?.0)).collect();
-            Some((*others.first().filter(|_| !others.contains(&from))?, image.clone()))
-        };
-        let Some((other, image)) = newer() else { return false };
-        let connection = self.ask_for_pin(key, &image, other).then_some(other);
+    /// Keeps a node's answer while another node, or the registry, is asked too.
+    fn await_second_answer(
+        &mut self,
+        raft: &Raft,
+        agents: &mut Agents,
+        key: Key,
+        connection: Option<u64>,
+        first: ImagePin,
+    ) {
         if let Some(lead) = &mut self.lead {
-            lead.pins.first_answers.insert(key, answer.clone());
+            lead.pins.first_answers.insert(key, first);
         }
-        let until = self.now.mono + self.config.knobs.pin_patience;
-        self.change_asked(|of, ask| {
+        let until = raft.now().mono + raft.config().knobs.pin_patience;
+        self.change_asked(raft.store(), agents, |of, ask| {
             (*of == key).then(|| Ask::Waiting { connection, until, failures: ask.failures() })
         });
-        true
     }
 
     /// Neither a registry nor a node could say what the tag of these templates means.
-    fn nobody_knows(&mut self, image: &str, why: &str, mut keys: Vec<Key>) {
+    fn nobody_knows(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        agents: &mut Agents,
+        image: &str,
+        why: &str,
+        mut keys: Vec<Key>,
+    ) {
         keys.retain(|&(service, template)| {
             // After a first failure tasks have begun with the tag, which may mean something newer.
             let asked = self.lead.as_ref().and_then(|lead| lead.pins.asked.get(&(service, template)));
             let is_first = asked.is_none_or(|ask| ask.failures() == 0);
-            let Some(pin) = last_digest(&self.store, (service, template)).filter(|_| is_first) else {
+            let Some(pin) = last_digest(raft.store(), (service, template)).filter(|_| is_first) else {
                 return true;
             };
-            self.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
+            effects.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
             false
         });
         let instead = match keys.is_empty() {
             true => "what it meant last is used",
             false => "nodes use the tag, and it is asked again",
         };
-        self.notice(format!("what \"{image}\" means could not be found out: {why}; {instead}"));
-        self.give_up(|key, ask| keys.contains(key) && matches!(ask, Ask::Waiting { .. }));
+        effects.notice(format!("what \"{image}\" means could not be found out: {why}; {instead}"));
+        self.give_up(raft, agents, |key, ask| keys.contains(key) && matches!(ask, Ask::Waiting { .. }));
     }
 
     /// Gives up what was not answered in time, and asks again what failed long enough ago.
-    pub(crate) fn expire_pins(&mut self) {
-        let now = self.now.mono;
+    pub(crate) fn expire_pins(&mut self, raft: &Raft, agents: &mut Agents) {
+        let now = raft.now().mono;
         let late = |ask: &Ask| ask.deadline().is_some_and(|at| at <= now);
-        self.give_up(|_, ask| late(ask) && matches!(ask, Ask::Waiting { .. }));
-        self.ask_again(|ask| late(ask) && matches!(ask, Ask::Failed { .. }));
+        self.give_up(raft, agents, |_, ask| late(ask) && matches!(ask, Ask::Waiting { .. }));
+        self.ask_again(raft.store(), agents, |ask| late(ask) && matches!(ask, Ask::Failed { .. }));
     }
 
     /// The agent that was asked is gone: another one will be.
-    pub(crate) fn forget_pins_asked_of(&mut self, connection: u64) {
+    pub(crate) fn forget_pins_asked_of(&mut self, store: &Store, agents: &mut Agents, connection: u64) {
         self.ask_again(
+            store,
+            agents,
             |ask| matches!(ask, Ask::Waiting { connection: asked, .. } if *asked == Some(connection)),
         );
     }
 
-    fn ask_again(&mut self, which: impl Fn(&Ask) -> bool) {
-        self.change_asked(|_, ask| which(ask).then(|| Ask::Due { failures: ask.failures() }));
+    fn ask_again(&mut self, store: &Store, agents: &mut Agents, which: impl Fn(&Ask) -> bool) {
+        self.change_asked(store, agents, |_, ask| which(ask).then(|| Ask::Due { failures: ask.failures() }));
     }
 
-    fn give_up(&mut self, which: impl Fn(&Key, &Ask) -> bool) {
-        let now = self.now.mono;
-        self.change_asked(|key, ask| {
+    fn give_up(&mut self, raft: &Raft, agents: &mut Agents, which: impl Fn(&Key, &Ask) -> bool) {
+        let now = raft.now().mono;
+        self.change_asked(raft.store(), agents, |key, ask| {
             let failures = ask.failures().saturating_add(1);
             which(key, ask).then(|| Ask::Failed { again: now + pause(failures), failures })
         });
     }
 
     /// What is changed is looked at again on every node that runs it.
-    fn change_asked(&mut self, change: impl Fn(&Key, &Ask) -> Option<Ask>) {
+    fn change_asked(
+        &mut self,
+        store: &Store,
+        agents: &mut Agents,
+        change: impl Fn(&Key, &Ask) -> Option<Ask>,
+    ) {
         let Some(lead) = &mut self.lead else { return };
         let mut services = BTreeSet::new();
         for (key, ask) in &mut lead.pins.asked {
@@ -418,7 +460,7 @@ impl Manager {
                 services.insert(key.0);
             }
         }
-        services.into_iter().for_each(|service| lead.dirty.mark_service(service, &self.store));
+        services.into_iter().for_each(|service| agents.mark_service(store, service));
     }
 }
 

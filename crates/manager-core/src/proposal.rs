@@ -5,28 +5,27 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use model::{
     audit::Origin,
     backup::SealTo,
-    command::{Answer, Command, Entry, Rejection},
+    command::{Command, Entry},
     id::{MemberId, NodeId, ServiceId, UserId},
     identity::Identity,
     item::ItemKind,
-    request::{ApiError, ErrorCode, Reply, Response},
+    message,
+    request::{ApiError, ErrorCode},
     share::Resource,
     time::ClusterTime,
 };
 use proto::codec::Message as _;
-use store::{Applied, Counted};
-
-use model::message;
-use planted::Bug;
+use store::Counted;
 
 use crate::{
-    Manager,
-    audit::{Asked, Refused},
-    exec::Opening,
-    issue::Issue,
+    ask::Asked,
+    certificate_request::Issue,
+    effects::{Effects, Signal},
+    running_execs::Opening,
 };
 
 /// Clients' changes that wait or are on their way; beyond it a client is refused, because it would only wait longer.
@@ -166,7 +165,7 @@ impl Proposals {
         self.queue.len() + self.flight.len()
     }
 
-    pub(crate) fn take(&mut self, index: u64) -> Option<InFlight> {
+    fn take(&mut self, index: u64) -> Option<InFlight> {
         let flight = self.flight.remove(&index)?;
         self.clients -= usize::from(flight.purpose.is_client());
         Some(flight)
@@ -214,10 +213,10 @@ impl Proposals {
     }
 }
 
-impl Manager {
+impl Effects {
     /// Queues a decision of the managers' own.
     pub(crate) fn propose_own(&mut self, command: Command, purpose: Purpose) {
-        let actor = Identity::Manager(self.config.member);
+        let actor = Identity::Manager(self.member);
         let (at, origin) = (ClusterTime::default(), Origin::default());
         self.enqueue(Entry { at, request: None, actor, command, origin }, purpose);
     }
@@ -242,7 +241,7 @@ impl Manager {
         let (request, origin) = (request_id.filter(|_| !begins_anew), origin.clone());
         // Notes name who asked themselves, and may be of somebody who is not welcome.
         let actor = match command {
-            Command::Audit(_) => Identity::Manager(self.config.member),
+            Command::Audit(_) => Identity::Manager(self.member),
             _ => identity.clone(),
         };
         self.enqueue(Entry { at: ClusterTime::default(), request, actor, command, origin }, purpose);
@@ -254,22 +253,25 @@ impl Manager {
         self.proposals.queue.push_back(Queued { entry, purpose });
     }
 
-    /// Proposes what waits, unless a write of entries is under way. Says whether anything was proposed.
-    pub(crate) fn flush_proposals(&mut self) -> bool {
-        if !self.is_serving() || self.node.is_writing() {
-            return false;
-        }
+    /// Hands the queued entries to `propose` as one batch, each with a time from `stamp`. `propose`
+    /// returns the index of the first entry and the term. Returns whether anything was proposed.
+    pub(crate) fn propose_batch(
+        &mut self,
+        mut stamp: impl FnMut() -> ClusterTime,
+        propose: impl FnOnce(Vec<Bytes>) -> Option<(u64, u64)>,
+    ) -> bool {
         let (mut batch, mut taken, mut size) = (Vec::new(), Vec::new(), 0);
         while batch.len() < MAX_BATCH
             && size < MAX_ENTRY
             && let Some(Queued { mut entry, purpose }) = self.proposals.queue.pop_front()
         {
-            entry.at = self.stamps.take(self.now);
+            entry.at = stamp();
             let bytes = entry.to_bytes();
             if bytes.len() > MAX_ENTRY && purpose.is_client() {
                 self.proposals.clients -= 1;
                 let message = message!(ChangeTooLarge { bytes: bytes.len(), max: MAX_ENTRY });
-                self.answer_refused(purpose, ApiError::new(ErrorCode::Invalid, message));
+                let error = Box::new(ApiError::new(ErrorCode::Invalid, message));
+                self.signal(Signal::ProposalRefused { purpose: Box::new(purpose), error });
                 continue;
             }
             size += bytes.len();
@@ -279,7 +281,7 @@ impl Manager {
         if batch.is_empty() {
             return false;
         }
-        let Ok((first, term)) = self.node.propose(batch) else {
+        let Some((first, term)) = propose(batch) else {
             // The lead is being handed over, or too many bytes are on their way: they go out later,
             // or are lost with the lead.
             taken.into_iter().rev().for_each(|again| self.proposals.queue.push_front(again));
@@ -291,108 +293,20 @@ impl Manager {
         true
     }
 
-    /// Nothing that waits will be known to happen: this member does not lead any more.
-    pub(crate) fn proposals_lost(&mut self) {
-        if planted::is(Bug::TermCheckDropped) {
-            return;
-        }
-        for purpose in self.proposals.drain() {
-            self.on_lost(purpose);
-        }
+    /// The proposal that this manager made for an index of the log.
+    pub(crate) fn take_proposal(&mut self, index: u64) -> Option<InFlight> {
+        self.proposals.take(index)
     }
 
-    pub(crate) fn on_lost(&mut self, purpose: Purpose) {
-        let message = message!(OutcomeUnknown);
-        self.answer_refused(purpose, ApiError::new(ErrorCode::Unavailable, message));
-    }
-
-    fn answer_refused(&mut self, purpose: Purpose, error: ApiError) {
-        match purpose {
-            Purpose::Client { handle }
-            | Purpose::Probe { handle, .. }
-            | Purpose::ChangeUser { handle, .. }
-            | Purpose::Declare { handle, .. }
-            | Purpose::Transfer { handle, .. }
-            | Purpose::Exec { handle, .. }
-            | Purpose::Backup { handle, .. } => {
-                self.reply(handle, Err(error));
-            }
-            Purpose::Issue(issue) => self.on_issue_refused(issue.handle, error),
-            Purpose::Note(refused) => self.noting_lost(refused, &error),
-            Purpose::Decide
-            | Purpose::Register { .. }
-            | Purpose::Observe { .. }
-            | Purpose::Facts { .. }
-            | Purpose::Down { .. }
-            | Purpose::About { .. }
-            | Purpose::Restore
-            | Purpose::Keys
-            | Purpose::Certificate
-            | Purpose::VolumeMove
-            | Purpose::VolumeLoss
-            | Purpose::Forget(_)
-            | Purpose::Nobody
-            | Purpose::BeginAudit => {}
-        }
-    }
-
-    /// An entry of ours is applied.
-    pub(crate) fn on_applied(&mut self, purpose: Purpose, index: u64, entry: &Entry, applied: Applied) {
-        match purpose {
-            Purpose::Client { handle }
-            | Purpose::ChangeUser { handle, .. }
-            | Purpose::Declare { handle, .. } => {
-                let result = applied.outcome.map_err(ApiError::from).map(|answer| changed(answer, index));
-                self.reply(handle, result);
-            }
-            Purpose::Probe { handle, refusal } => {
-                let result = match applied.outcome {
-                    Ok(answer) if applied.replay => Ok(changed(answer, index)),
-                    // The shell has made another attempt then, and only this answer leads to it.
-                    Err(stale @ Rejection::Stale { .. }) if applied.replay => Err(stale.into()),
-                    Ok(_) | Err(_) => Err(*refusal),
-                };
-                self.reply(handle, result);
-            }
-            Purpose::Issue(issue) => self.on_issue_applied(*issue, applied),
-            Purpose::Decide => self.on_decided(&entry.command, &applied.rejected),
-            Purpose::Register { node } => self.on_registered(node, applied.outcome),
-            Purpose::Observe { node } => self.on_observed(node),
-            Purpose::Facts { node } => self.on_facts_recorded(node),
-            Purpose::Down { node } => self.on_down(node),
-            Purpose::About { member } => self.on_about_recorded(member),
-            Purpose::Restore => self.on_restore_recorded(),
-            Purpose::Keys => self.on_key_step_applied(),
-            Purpose::Certificate
-            | Purpose::VolumeMove
-            | Purpose::VolumeLoss
-            | Purpose::Forget(_)
-            | Purpose::Nobody => self.log_rejection(&entry.command, applied.outcome),
-            Purpose::BeginAudit => {}
-            Purpose::Note(refused) => self.on_noted(refused),
-            Purpose::Exec { handle, opening } => self.begin_exec(handle, *opening),
-            Purpose::Backup { handle, identity, to } => self.begin_backup(handle, &identity, to),
-            Purpose::Transfer { handle, to } => {
-                if let Err(error) = self.begin_transfer(handle, to) {
-                    self.reply(handle, Err(error));
-                }
-            }
-        }
-    }
-
-    fn log_rejection(&mut self, command: &Command, outcome: Result<Answer, Rejection>) {
-        if let Err(rejection) = outcome {
-            let name = match command {
-                Command::Bootstrap { .. } => "founding the cluster",
-                Command::NoteFault { .. } => "noting what routers saw",
-                Command::PinImage { .. } => "recording an image's meaning",
-                _ => "a decision of the managers",
-            };
-            self.notice(format!("{name} was rejected: {rejection}"));
-        }
+    /// Gives up all proposals, and returns their purposes in order.
+    pub(crate) fn drain_proposals(&mut self) -> Vec<Purpose> {
+        self.proposals.drain()
     }
 }
 
-fn changed(answer: Answer, index: u64) -> Reply {
-    Reply { response: Response::Changed { answer, index }, index, stale: false }
+/// A refusal that is answered when its note is on record.
+#[derive(Debug, Clone)]
+pub(crate) struct Refused {
+    pub(crate) handle: u64,
+    pub(crate) error: ApiError,
 }

@@ -20,8 +20,9 @@ use model::{
     time::Instant,
 };
 use seal::SealError;
+use store::Store;
 
-use crate::{Action, Manager};
+use crate::{Action, agents::Agents, effects::Effects, images::Images, pki::Pki, raft::Raft};
 
 /// After so long a pull counts no more, whatever became of it: an engine's own limit.
 const LONGEST: Duration = Duration::from_secs(3_600);
@@ -118,13 +119,21 @@ fn registry(image: &str) -> &str {
     ImageName::parse(image).map_or("", |name| name.host)
 }
 
-impl Manager {
-    pub(crate) fn on_pull_wish(&mut self, connection: u64, node: NodeId, pull: TaskId, image: &str) {
+impl Images {
+    pub(crate) fn on_pull_wish(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        agents: &Agents,
+        (node, pull): Pull,
+        image: &str,
+    ) {
         // No answer: the agent pulls with what it has, and what comes of that is no verdict on an image.
-        if !self.is_for(node, pull) {
+        if !self.is_for(raft.store(), node, pull) {
             return;
         }
-        let bound = self.pull_bound();
+        let bound = pull_bound(raft.store());
         let Some(lead) = &mut self.lead else { return };
         let (key, image) = ((node, pull), full_name(image));
         if lead.pulls.waiting.iter().any(|(waiting, _)| *waiting == key) {
@@ -139,17 +148,19 @@ impl Manager {
             return;
         }
         let is_free = lead.pulls.by_registry().get(registry(&image)).is_none_or(|count| *count < bound);
-        if (granted || is_free) && self.grant_pull(key, &image) {
+        if (granted || is_free) && self.grant_pull(raft, effects, pki, agents, key, &image) {
             return;
         }
         let Some(lead) = &mut self.lead else { return };
         lead.pulls.waiting.push_back((key, image));
-        self.act(Action::SendAgent { connection, message: ManagerMessage::PullQueued { pull } });
+        if let Some(connection) = agents.connection_of(Some(node)) {
+            effects.act(Action::SendAgent { connection, message: ManagerMessage::PullQueued { pull } });
+        }
     }
 
     /// `came`: the node has the image now.
-    pub(crate) fn on_pull_ended(&mut self, node: NodeId, pull: TaskId, came: bool) {
-        let is_of_site = self.site_of(node).is_some();
+    pub(crate) fn on_pull_ended(&mut self, store: &Store, node: NodeId, pull: TaskId, came: bool) {
+        let is_of_site = site_of(store, node).is_some();
         let Some(lead) = &mut self.lead else { return };
         let grant = lead.pulls.granted.remove(&(node, pull));
         if let Some(grant) = grant.filter(|_| came && is_of_site) {
@@ -159,8 +170,8 @@ impl Manager {
     }
 
     /// Gives free turns to those that wait, in order.
-    pub(crate) fn grant_pulls(&mut self) {
-        let (now, bound) = (self.now.mono, self.pull_bound());
+    pub(crate) fn grant_pulls(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, agents: &Agents) {
+        let (now, bound) = (raft.now().mono, pull_bound(raft.store()));
         let Some(lead) = &mut self.lead else { return };
         if lead.pulls.waiting.is_empty() {
             return;
@@ -169,7 +180,7 @@ impl Manager {
         let mut counts = lead.pulls.by_registry();
         for (key, image) in std::mem::take(&mut lead.pulls.waiting) {
             let is_free = counts.get(registry(&image)).is_none_or(|count| *count < bound);
-            if is_free && self.grant_pull(key, &image) {
+            if is_free && self.grant_pull(raft, effects, pki, agents, key, &image) {
                 *counts.entry(registry(&image).to_owned()).or_default() += 1;
             } else if let Some(lead) = &mut self.lead {
                 lead.pulls.waiting.push_back((key, image));
@@ -179,33 +190,41 @@ impl Manager {
 
     /// Whether a pull need not wait: for a node of its site that has the image soon, or for a login
     /// that cannot be opened here yet, without which the node would be refused.
-    fn grant_pull(&mut self, (node, pull): Pull, image: &str) -> bool {
-        let from = match self.origin_for((node, pull), image) {
+    fn grant_pull(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        agents: &Agents,
+        (node, pull): Pull,
+        image: &str,
+    ) -> bool {
+        let from = match self.origin_for(raft, agents, (node, pull), image) {
             Origin::Later => return false,
             Origin::Registry => None,
             Origin::Node(source) => Some(source),
         };
-        let login = match self.login_for(node, pull, image) {
+        let login = match self.login_for(raft, pki, node, pull, image) {
             Ok(login) => login,
             Err(SealError::NoKey(_)) => return false,
             Err(error) => {
-                self.notice(format!(
+                effects.notice(format!(
                     "the login for {image} cannot be used: {error}; declare the registry again"
                 ));
                 None
             }
         };
-        let Some((connection, _)) = self.sessions.of_node(node) else { return true };
+        let Some(connection) = agents.latest_connection(node) else { return true };
         let Some(lead) = &mut self.lead else { return true };
         // Who asks again holds up nobody for longer.
         let (until, awaited) = match lead.pulls.granted.get(&(node, pull)) {
             Some(former) => (former.until, former.awaited),
-            None => (self.now.mono + LONGEST, Some(self.now.mono + DOWNLOAD)),
+            None => (raft.now().mono + LONGEST, Some(raft.now().mono + DOWNLOAD)),
         };
         let grant =
             Grant { image: image.to_owned(), from: from.as_ref().map(|source| source.node), until, awaited };
         lead.pulls.granted.insert((node, pull), grant);
-        self.act(Action::SendAgent {
+        effects.act(Action::SendAgent {
             connection,
             message: ManagerMessage::PullGranted { pull, login, from },
         });
@@ -213,8 +232,9 @@ impl Manager {
     }
 
     /// The least busy node of the site that has an image. Nothing is asked of one that is frozen.
-    fn origin_for(&self, (node, pull): Pull, image: &str) -> Origin {
-        let (Some(lead), Some(site)) = (&self.lead, self.site_of(node)) else { return Origin::Registry };
+    fn origin_for(&self, raft: &Raft, agents: &Agents, (node, pull): Pull, image: &str) -> Origin {
+        let store = raft.store();
+        let (Some(lead), Some(site)) = (&self.lead, site_of(store, node)) else { return Origin::Registry };
         if !image.contains("@sha256:") {
             return Origin::Registry;
         }
@@ -224,72 +244,85 @@ impl Manager {
             .granted
             .iter()
             .filter(|(key, grant)| **key != (node, pull) && grant.image == image && grant.awaited.is_some())
-            .filter(|((other, _), _)| self.site_of(*other) == Some(site))
+            .filter(|((other, _), _)| site_of(store, *other) == Some(site))
             .map(|(_, grant)| grant)
             .collect();
         let takers = |of: NodeId| under_way.iter().filter(|grant| grant.from == Some(of)).count();
         let holders = lead.pulls.holders.get(image).into_iter().flatten().copied();
         let able = holders.filter(|other| {
             *other != node
-                && self.site_of(*other) == Some(site)
-                && self.agent_of(Some(*other)).is_some()
-                && !self.is_frozen(*other)
+                && site_of(store, *other) == Some(site)
+                && agents.connection_of(Some(*other)).is_some()
+                && !raft.is_frozen(*other)
         });
         let least_busy = able
-            .filter_map(|other| Some((takers(other), self.source(other)?)))
+            .filter_map(|other| Some((takers(other), image_source(store, other)?)))
             .min_by_key(|(takers, source)| (*takers, source.node));
         match least_busy {
             Some((takers, source)) if takers < MAX_TAKERS => Origin::Node(source),
             _ if !under_way.is_empty() => Origin::Later,
-            _ => self.source(node).map_or(Origin::Registry, Origin::Node),
+            _ => image_source(store, node).map_or(Origin::Registry, Origin::Node),
         }
     }
 
-    /// Where others get images from a node, if they can dial it.
-    fn source(&self, node: NodeId) -> Option<ImageSource> {
-        let address = self.store.node(node)?.facts.mesh.clone()?;
-        Some(ImageSource { node, address })
-    }
-
-    /// The site that an admin put a node into, and for which machines its images are.
-    fn site_of(&self, node: NodeId) -> Option<(&str, &str)> {
-        let node = self.store.node(node)?;
-        Some((node.spec.labels.get(SITE)?, &node.facts.arch))
-    }
-
     /// Whether a pull is for a task of this node, or for a release on its way there.
-    fn is_for(&self, node: NodeId, pull: TaskId) -> bool {
-        self.store.task(pull).is_some_and(|task| task.node == Some(node))
-            || self.fetched(node, pull).is_some()
+    fn is_for(&self, store: &Store, node: NodeId, pull: TaskId) -> bool {
+        store.task(pull).is_some_and(|task| task.node == Some(node))
+            || self.open_fetch(store, node, pull).is_some()
     }
 
     /// The login for an image that a task of this node is made from, or that it was told to fetch.
-    fn login_for(&self, node: NodeId, pull: TaskId, image: &str) -> Result<Option<Login>, SealError> {
+    fn login_for(
+        &self,
+        raft: &Raft,
+        pki: &Pki,
+        node: NodeId,
+        pull: TaskId,
+        image: &str,
+    ) -> Result<Option<Login>, SealError> {
+        let store = raft.store();
         // Nodes pull by the name as it stands: one that tells no registry is Docker Hub's.
         let Some(wished) = ImageName::parse(image) else { return Ok(None) };
         let is_of_it = |image: &str| ImageName::parse(image).is_some_and(|name| name.host == wished.host);
-        let is_allowed = self.release_of(node, pull).is_some_and(|(service, template)| {
+        let is_allowed = self.release_of(store, node, pull).is_some_and(|(service, template)| {
             let declared = service.template_of(template).map(|it| &it.container.image);
             // A digest stays with the registry that was the default one when it was recorded.
             matches!(service.pins.get(&template), Some(ImagePin::Digest(pinned)) if is_of_it(pinned))
                 || declared
-                    .and_then(|it| self.store.default_registry().complete(it))
+                    .and_then(|it| store.default_registry().complete(it))
                     .is_some_and(|it| is_of_it(&it))
         });
-        let registry = self.store.registry_of(&wished.in_full()).filter(|_| is_allowed);
-        registry.map_or(Ok(None), |registry| self.login(&registry.spec))
+        let registry = store.registry_of(&wished.in_full()).filter(|_| is_allowed);
+        registry.map_or(Ok(None), |registry| pki.registry_login(raft, &registry.spec))
     }
 
     /// The release whose image a node may pull under this name.
-    fn release_of(&self, node: NodeId, pull: TaskId) -> Option<(&Service, TemplateVersion)> {
-        let (service, template) = match self.store.task(pull).filter(|task| task.node == Some(node)) {
+    fn release_of<'s>(
+        &'s self,
+        store: &'s Store,
+        node: NodeId,
+        pull: TaskId,
+    ) -> Option<(&'s Service, TemplateVersion)> {
+        let (service, template) = match store.task(pull).filter(|task| task.node == Some(node)) {
             Some(task) => task.may_have_container().then_some((task.service, task.template))?,
-            None => self.fetched(node, pull).map(|fetch| (fetch.service, fetch.template))?,
+            None => self.open_fetch(store, node, pull).map(|fetch| (fetch.service, fetch.template))?,
         };
-        Some((self.store.service(service)?, template))
+        Some((store.service(service)?, template))
     }
+}
 
-    fn pull_bound(&self) -> usize {
-        self.store.cluster().map_or(1, |cluster| cluster.settings.pulls.0 as usize)
-    }
+/// Where others get images from a node, if they can dial it.
+fn image_source(store: &Store, node: NodeId) -> Option<ImageSource> {
+    let address = store.node(node)?.facts.mesh.clone()?;
+    Some(ImageSource { node, address })
+}
+
+/// The site that an admin put a node into, and for which machines its images are.
+fn site_of(store: &Store, node: NodeId) -> Option<(&str, &str)> {
+    let node = store.node(node)?;
+    Some((node.spec.labels.get(SITE)?, &node.facts.arch))
+}
+
+fn pull_bound(store: &Store) -> usize {
+    store.cluster().map_or(1, |cluster| cluster.settings.pulls.0 as usize)
 }

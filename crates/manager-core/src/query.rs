@@ -4,48 +4,34 @@
 //! the index that was committed when it began and confirms with a quorum that this member still leads; the answers come
 //! from the state once that index is applied.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use model::{
-    audit::Origin,
-    id::RequestId,
     identity::Identity,
+    message,
     request::{ApiError, Consistency, ErrorCode, Reply, Request},
-    time::Instant,
+};
+use planted::Bug;
+use store::Store;
+
+use crate::{
+    admit::submit,
+    api::{Api, Parts},
+    ask::{Ask, Asked},
+    audit::Audit,
+    authorize::authorize,
+    effects::Effects,
+    hidden::shown_to,
+    log_plans::{plan_logs, plan_stats},
+    raft::Raft,
+    users::about_oneself,
+    views::{answer_listing, read_view},
+    watch::send_stream,
 };
 
-use model::message;
-use planted::Bug;
-
-use crate::{Action, Manager, access::decide, audit::Asked, hidden::shown_to, manager::ByHandle};
-
-/// A client that names no deadline waits so long.
-const DEADLINE: Duration = Duration::from_secs(30);
-/// Handles open at once, watches included: each costs a few hundred bytes, and a client that is refused retries.
-const MAX_OPEN: usize = 16_384;
-
-/// One request, as it was asked.
-#[derive(Debug, Clone)]
-pub(crate) struct Ask {
-    pub(crate) handle: u64,
-    pub(crate) identity: Identity,
-    pub(crate) request_id: Option<RequestId>,
-    pub(crate) consistency: Consistency,
-    pub(crate) request: Request,
-    /// Only what it would do is asked.
-    pub(crate) is_preview: bool,
-    pub(crate) origin: Origin,
-}
-
-/// Everything asked and not answered.
+/// Requests that wait for this leader to serve, or for a quorum to confirm a read.
 #[derive(Default)]
 pub(crate) struct Queries {
-    /// Deadlines of open handles; `None` for a watch, which has none.
-    open: ByHandle<Option<Instant>>,
-    deadlines: BTreeSet<(Instant, u64)>,
     /// Asked while this member leads but has not applied everything yet.
     parked: VecDeque<Ask>,
     /// Reads that the next round will answer.
@@ -54,239 +40,102 @@ pub(crate) struct Queries {
     round: Option<(u64, Vec<Ask>)>,
     /// Confirmed, waiting for the index to be applied.
     confirmed: Vec<(u64, Vec<Ask>)>,
-    /// Rounds of reads and of leases.
-    rounds: u64,
 }
 
-impl Queries {
-    pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| *at)
-    }
-
-    pub(crate) fn is_open(&self, handle: u64) -> bool {
-        self.open.contains_key(&handle)
-    }
-
-    pub(crate) fn deadline(&self, handle: u64) -> Option<Instant> {
-        *self.open.get(&handle)?
-    }
-
-    /// The number of another round.
-    pub(crate) fn next_round(&mut self) -> u64 {
-        self.rounds += 1;
-        self.rounds
-    }
-
-    /// A watch begins: its handle has no deadline any more.
-    pub(crate) fn lift_deadline(&mut self, handle: u64) {
-        if let Some(at) = self.open.get_mut(&handle).and_then(Option::take) {
-            self.deadlines.remove(&(at, handle));
+impl Api {
+    pub(crate) fn on_request(&mut self, parts: &mut Parts<'_>, ask: Ask, deadline: Option<Duration>) {
+        if parts.effects.open_request(ask.handle, parts.raft.now().mono, deadline) {
+            self.route(parts, ask);
         }
-    }
-
-    /// Frees a handle; whether it was open.
-    pub(crate) fn close(&mut self, handle: u64) -> bool {
-        let Some(deadline) = self.open.remove(&handle) else { return false };
-        if let Some(at) = deadline {
-            self.deadlines.remove(&(at, handle));
-        }
-        true
-    }
-}
-
-impl Manager {
-    pub(crate) fn on_request(&mut self, ask: Ask, deadline: Option<Duration>) {
-        if self.open(ask.handle, deadline) {
-            self.route(ask);
-        }
-    }
-
-    /// The shell has refused a change already.
-    pub(crate) fn on_refused(&mut self, asked: &Asked, error: ApiError) {
-        if !self.open(asked.handle, None) {
-            return;
-        }
-        if asked.about.is_some() && !self.can_work() {
-            // The lead went, or came, after the shell had looked: whoever leads now refuses and records it.
-            let error = self.refer();
-            return self.reply(asked.handle, Err(error));
-        }
-        self.refuse(asked, error);
-    }
-
-    /// Takes a handle, unless there are too many.
-    fn open(&mut self, handle: u64, deadline: Option<Duration>) -> bool {
-        if self.queries.open.len() >= MAX_OPEN {
-            let message = message!(TooManyRequests { max: MAX_OPEN });
-            let result = Err(ApiError::new(ErrorCode::Exhausted, message));
-            self.act(Action::Reply { handle, result, more: false });
-            return false;
-        }
-        let at = self.now.mono + deadline.unwrap_or(DEADLINE);
-        self.queries.open.insert(handle, Some(at));
-        self.queries.deadlines.insert((at, handle));
-        true
     }
 
     /// Refuses, refers, parks or takes a request. Changes are judged by the leader alone, who can record a refusal.
-    fn route(&mut self, ask: Ask) {
-        if let Some(error) = self.not_verified_here(&ask.identity) {
-            return self.reply(ask.handle, Err(error));
+    fn route(&mut self, parts: &mut Parts<'_>, ask: Ask) {
+        if let Some(error) = not_verified_here(parts.raft, &ask.identity) {
+            return parts.effects.reply(ask.handle, Err(error));
         }
         let change = !ask.request.is_read();
-        if change && self.node.role() != consensus::Role::Leader {
-            let error = self.refer();
-            return self.reply(ask.handle, Err(error));
+        if change && parts.raft.node().role() != consensus::Role::Leader {
+            let error = parts.raft.refer();
+            return parts.effects.reply(ask.handle, Err(error));
         }
-        if change && !self.can_work() {
+        if change && !parts.raft.can_work() {
             return self.queries.parked.push_back(ask);
         }
         // What a user or a service may do is for whoever answers to decide: the state of a manager that refers to the leader may lag behind it.
         let stale = ask.consistency == Consistency::Stale && can_be_stale(&ask.request);
-        let local = stale && self.knows(&ask.identity);
+        let local = stale && knows(parts.raft.store(), &ask.identity);
         let is_of_state = matches!(ask.identity, Identity::User { .. } | Identity::Service { .. });
-        let decides = local || self.is_serving() || !is_of_state;
-        if let Err(error) = self.judge(&ask, decides) {
-            return self.refuse(&Asked::of(&ask), error);
+        let decides = local || parts.raft.is_serving() || !is_of_state;
+        if let Err(error) = check_request(parts.raft, &ask, decides) {
+            return parts.audit.refuse(parts.raft, parts.effects, &Asked::of(&ask), error);
         }
         if local {
-            return self.answer(ask, true);
+            return self.answer(parts, ask, true);
         }
-        if self.node.role() != consensus::Role::Leader {
-            let error = self.refer();
-            return self.reply(ask.handle, Err(error));
+        if parts.raft.node().role() != consensus::Role::Leader {
+            let error = parts.raft.refer();
+            return parts.effects.reply(ask.handle, Err(error));
         }
-        if !self.can_work() {
+        if !parts.raft.can_work() {
             self.queries.parked.push_back(ask);
         } else if ask.request.is_read() {
             self.queries.next.push(ask);
-        } else if let Err(error) = self.check_not_upgrading(&ask) {
-            self.reply(ask.handle, Err(error));
-        } else {
-            self.change(ask);
-        }
-    }
-
-    /// Whether an identity may ask something, as the state is applied here. Asked again when a request that had to wait goes on.
-    ///
-    /// # Errors
-    /// Why not, which role it takes, and whom to ask.
-    pub(crate) fn authorize(&self, identity: &Identity, request: &Request) -> Result<(), ApiError> {
-        self.check_pending_restore(identity, request)?;
-        if let Identity::Deployer { .. } = identity {
-            return self.authorize_deployer(identity, request);
-        }
-        let asks_again = matches!(
-            (identity, request),
-            (Identity::Manager(old), Request::ReplaceMember { .. }) if self.store.unheard_successor(*old).is_some()
-        );
-        // A login may have ended since the last entry.
-        let now = if self.lead.is_some() { self.stamps.peek(self.now) } else { self.store.time() };
-        self.store.welcome_at(identity, now)?;
-        if self.store.is_revoked(identity) && self.is_serving() && !asks_again {
-            let advice = match identity {
-                Identity::Manager(_) => {
-                    "remove its data directory and join again, with a fresh token of orchctl token create --role manager"
-                }
-                _ => "join again, with a fresh token of orchctl token create",
-            };
-            let message = message!(NotOfCluster { identity, advice });
-            return Err(ApiError::new(ErrorCode::Unauthenticated, message));
-        }
-        decide(&self.store, identity, request)
-    }
-
-    /// Whether this state has heard of an identity; it may lag behind the one that has.
-    fn knows(&self, identity: &Identity) -> bool {
-        match identity {
-            Identity::User { id, .. } => self.store.user(*id).is_some(),
-            Identity::Service { task, .. } => self.store.task(*task).is_some(),
-            _ => true,
-        }
-    }
-
-    /// Only the leader verifies deploy tokens, so that nobody else answers anything to their bearers.
-    fn not_verified_here(&self, identity: &Identity) -> Option<ApiError> {
-        let by_token = matches!(identity, Identity::Bearer(_) | Identity::Deployer { .. });
-        let serves = self.is_serving() && self.lead.is_some() && self.store.cluster().is_some();
-        match (by_token, serves, identity) {
-            (false, ..) | (true, true, Identity::Deployer { .. }) => None,
-            (true, false, _) if self.node.role() != consensus::Role::Leader => Some(self.refer()),
-            // The lead came here after the shell had looked.
-            (true, ..) => Some(ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged))),
-        }
-    }
-
-    /// Leads, and knows what was decided before.
-    fn can_work(&self) -> bool {
-        self.is_serving() && self.lead.is_some() && self.store.cluster().is_some()
-    }
-
-    /// Whether the request may be asked, and is valid in itself.
-    fn judge(&self, ask: &Ask, decides: bool) -> Result<(), ApiError> {
-        if decides {
-            self.authorize(&ask.identity, &ask.request)?;
-        }
-        let problems = model::validate::validate_request(&ask.request);
-        if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
-    }
-
-    /// Who leads instead.
-    pub(crate) fn refer(&self) -> ApiError {
-        match self.node.leader().filter(|leader| *leader != self.config.member) {
-            Some(leader) => ApiError {
-                leader: Some(leader),
-                ..ApiError::new(ErrorCode::NotLeader, message!(NotLeader { leader }))
-            },
-            None => ApiError::new(ErrorCode::Unavailable, message!(NoLeader)),
+        } else if let Err(error) = parts.raft.check_not_upgrading(&ask) {
+            parts.effects.reply(ask.handle, Err(error));
+        } else if matches!(ask.request, Request::LogIn(_)) {
+            parts.auth.log_in(parts.raft, parts.effects, parts.audit, parts.pki, ask);
+        } else if let Some(ask) =
+            parts.images.resolve_image_first(parts.raft, parts.effects, parts.pki, parts.agents, ask)
+        {
+            submit(parts, ask);
         }
     }
 
     /// This member does not lead: what was parked goes to the leader.
-    pub(crate) fn refer_parked(&mut self) {
+    pub(crate) fn refer_parked(&mut self, raft: &Raft, effects: &mut Effects) {
         if self.queries.parked.is_empty() {
             return;
         }
-        let error = self.refer();
+        let error = raft.refer();
         for ask in std::mem::take(&mut self.queries.parked) {
-            self.reply(ask.handle, Err(error.clone()));
+            effects.reply(ask.handle, Err(error.clone()));
         }
     }
 
-    pub(crate) fn take_parked(&mut self) {
+    pub(crate) fn take_parked(&mut self, parts: &mut Parts<'_>) {
         for ask in std::mem::take(&mut self.queries.parked) {
-            if self.queries.is_open(ask.handle) {
-                self.route(ask);
+            if parts.effects.is_open(ask.handle) {
+                self.route(parts, ask);
             }
         }
     }
 
     /// The lead ended: no read can be confirmed.
-    pub(crate) fn end_reads(&mut self) {
+    pub(crate) fn end_reads(&mut self, raft: &Raft, effects: &mut Effects) {
         let queries = &mut self.queries;
         let mut asks = std::mem::take(&mut queries.next);
         asks.extend(queries.round.take().into_iter().flat_map(|(_, asks)| asks));
         asks.extend(std::mem::take(&mut queries.confirmed).into_iter().flat_map(|(_, asks)| asks));
-        let error = self.refer();
+        let error = raft.refer();
         for ask in asks {
-            self.reply(ask.handle, Err(error.clone()));
+            effects.reply(ask.handle, Err(error.clone()));
         }
     }
 
-    pub(crate) fn begin_read_round(&mut self) {
+    pub(crate) fn begin_read_round(&mut self, parts: &mut Parts<'_>) {
         if !self.queries.parked.is_empty() {
-            self.take_parked();
+            self.take_parked(parts);
         }
         if self.queries.round.is_some() || self.queries.next.is_empty() {
             return;
         }
         if planted::is(Bug::ReadWithoutQuorum) {
             let asks = std::mem::take(&mut self.queries.next);
-            self.queries.confirmed.push((self.node.applied(), asks));
-            return self.answer_reads();
+            self.queries.confirmed.push((parts.raft.node().applied(), asks));
+            return self.answer_reads(parts);
         }
-        let number = self.queries.next_round();
-        if self.node.read_index(number).is_ok() {
+        if let Some(number) = parts.raft.read_index() {
             self.queries.round = Some((number, std::mem::take(&mut self.queries.next)));
         }
     }
@@ -297,85 +146,126 @@ impl Manager {
         }
     }
 
-    pub(crate) fn answer_reads(&mut self) {
-        let applied = self.node.applied();
+    pub(crate) fn answer_reads(&mut self, parts: &mut Parts<'_>) {
+        let applied = parts.raft.node().applied();
         let ready: Vec<_> = self.queries.confirmed.extract_if(.., |(index, _)| *index <= applied).collect();
         for ask in ready.into_iter().flat_map(|(_, asks)| asks) {
-            self.answer(ask, false);
+            self.answer(parts, ask, false);
         }
     }
 
-    fn answer(&mut self, ask: Ask, stale: bool) {
-        if !self.queries.is_open(ask.handle) {
+    fn answer(&mut self, parts: &mut Parts<'_>, ask: Ask, stale: bool) {
+        if !parts.effects.is_open(ask.handle) {
             return;
         }
         let Ask { handle, identity, request, .. } = ask;
         // Since it asked, what it may do can have changed.
-        if let Err(error) = self.authorize(&identity, &request) {
-            return self.reply(handle, Err(error));
+        if let Err(error) = authorize(parts.raft, &identity, &request) {
+            return parts.effects.reply(handle, Err(error));
         }
         match &request {
             Request::Watch { after, until } => {
-                self.hold(handle, &identity, &request);
-                self.begin_watch(handle, (*after, *until), identity, stale);
+                self.hold(parts.raft, handle, &identity, &request);
+                self.begin_watch(parts.raft, parts.effects, handle, (*after, *until), identity, stale);
             }
             Request::Whoami | Request::CheckSession(_) | Request::CanI { .. } => {
-                let result = self.about_oneself(&identity, &request);
-                self.reply_with(handle, result, stale);
+                let result = about_oneself(parts.raft, &identity, &request);
+                reply_with(parts.raft, parts.effects, handle, result, stale);
             }
             Request::Logs { .. } | Request::Stats { .. } => {
                 let result = match &request {
-                    Request::Logs { of, options } => self.plan_logs(&identity, of, options),
-                    Request::Stats { of, follow } => self.plan_stats(of.as_deref(), *follow),
+                    Request::Logs { of, options } => {
+                        plan_logs(parts.raft, parts.effects, parts.agents, &identity, of, options)
+                    }
+                    Request::Stats { of, follow } => {
+                        plan_stats(parts.raft, parts.effects, parts.agents, of.as_deref(), *follow)
+                    }
                     _ => return,
                 };
                 if let Ok(plan) = &result
-                    && self.hold(handle, &identity, &request)
+                    && self.hold(parts.raft, handle, &identity, &request)
                 {
-                    self.queries.lift_deadline(handle);
-                    return self.stream(handle, plan.clone(), stale);
+                    parts.effects.lift_deadline(handle);
+                    return send_stream(parts.raft, parts.effects, handle, plan.clone(), stale);
                 }
-                self.reply_with(handle, result, stale);
+                reply_with(parts.raft, parts.effects, handle, result, stale);
             }
             request => {
-                if let Some(question) = self.question_of(request) {
-                    return self.answer_listing(handle, identity, question, stale);
+                if let Some(question) = self.question_of(parts, request) {
+                    return answer_listing(parts.raft, parts.effects, handle, identity, question, stale);
                 }
-                let result = self.view(request).map(|response| shown_to(&self.store, &identity, response));
-                self.reply_with(handle, result, stale);
+                let result = read_view(parts, request)
+                    .map(|response| shown_to(parts.raft.store(), &identity, response));
+                reply_with(parts.raft, parts.effects, handle, result, stale);
             }
         }
     }
 
-    fn reply_with(&mut self, handle: u64, result: Result<model::request::Response, ApiError>, stale: bool) {
-        let index = self.node.applied();
-        self.reply(handle, result.map(|response| Reply { response, index, stale }));
-    }
-
-    /// The only way to a final answer: a handle that is not open any more gets none.
-    pub(crate) fn reply(&mut self, handle: u64, result: Result<Reply, ApiError>) {
+    pub(crate) fn on_cancel(&mut self, effects: &mut Effects, handle: u64) {
+        effects.close_request(handle);
         self.held.remove(handle);
-        self.execs.remove(handle);
-        if self.queries.close(handle) {
-            self.act(Action::Reply { handle, result, more: false });
-        }
-    }
-
-    pub(crate) fn on_cancel(&mut self, handle: u64) {
-        self.queries.close(handle);
-        self.held.remove(handle);
-        self.execs.remove(handle);
         self.watchers.remove(handle);
     }
+}
 
-    pub(crate) fn expire_requests(&mut self) {
-        while let Some((_, handle)) =
-            self.queries.deadlines.first().copied().filter(|(at, _)| *at <= self.now.mono)
-        {
-            let message = message!(DeadlineExceeded);
-            self.reply(handle, Err(ApiError::new(ErrorCode::Deadline, message)));
-        }
+/// The shell has refused a change already.
+pub(crate) fn on_refused(
+    raft: &Raft,
+    effects: &mut Effects,
+    audit: &mut Audit,
+    asked: &Asked,
+    error: ApiError,
+) {
+    if !effects.open_request(asked.handle, raft.now().mono, None) {
+        return;
     }
+    if asked.about.is_some() && !raft.can_work() {
+        // The lead went, or came, after the shell had looked: whoever leads now refuses and records it.
+        let error = raft.refer();
+        return effects.reply(asked.handle, Err(error));
+    }
+    audit.refuse(raft, effects, asked, error);
+}
+
+/// Whether this state has heard of an identity; it may lag behind the one that has.
+fn knows(store: &Store, identity: &Identity) -> bool {
+    match identity {
+        Identity::User { id, .. } => store.user(*id).is_some(),
+        Identity::Service { task, .. } => store.task(*task).is_some(),
+        _ => true,
+    }
+}
+
+/// Only the leader verifies deploy tokens, so that nobody else answers anything to their bearers.
+fn not_verified_here(raft: &Raft, identity: &Identity) -> Option<ApiError> {
+    let by_token = matches!(identity, Identity::Bearer(_) | Identity::Deployer { .. });
+    let serves = raft.can_work();
+    match (by_token, serves, identity) {
+        (false, ..) | (true, true, Identity::Deployer { .. }) => None,
+        (true, false, _) if raft.node().role() != consensus::Role::Leader => Some(raft.refer()),
+        // The lead came here after the shell had looked.
+        (true, ..) => Some(ApiError::new(ErrorCode::Unavailable, message!(LeaderJustChanged))),
+    }
+}
+
+/// Whether the request may be asked, and is valid in itself.
+fn check_request(raft: &Raft, ask: &Ask, decides: bool) -> Result<(), ApiError> {
+    if decides {
+        authorize(raft, &ask.identity, &ask.request)?;
+    }
+    let problems = model::validate::validate_request(&ask.request);
+    if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
+}
+
+fn reply_with(
+    raft: &Raft,
+    effects: &mut Effects,
+    handle: u64,
+    result: Result<model::request::Response, ApiError>,
+    stale: bool,
+) {
+    let index = raft.node().applied();
+    effects.reply(handle, result.map(|response| Reply { response, index, stale }));
 }
 
 /// What nodes are asked or tell needs the leader's sessions; everything else that reads can be read anywhere.

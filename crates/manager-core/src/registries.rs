@@ -11,7 +11,7 @@
 //!
 //! All of it is soft: a new leader asks again.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 use model::{
     cluster::{Object, ObjectKind},
@@ -21,14 +21,24 @@ use model::{
     registry::{DefaultRegistry, ImageName, RegistrySpec, names_contents, tells_registry},
     request::{ApiError, ErrorCode, RegistrySaid, Request, Response, Waiting},
     service::{ImagePin, ServiceSpec},
-    signature::FoundSignature,
     status::SubjectKind,
     time::{ClusterTime, Instant},
     validate::Problem,
 };
 use store::Store;
 
-use crate::{Action, Manager, audit::Asked, pins::sound, query::Ask, signatures::Finding};
+use crate::{
+    Action, RegistryAnswer, RegistryQuestion, RegistryRefusal, RegistryRequest, RegistryResponse,
+    agents::Agents,
+    ask::Ask,
+    effects::{Effects, Signal},
+    images::Images,
+    pins::{Resolution, sound},
+    pki::Pki,
+    raft::Raft,
+    signatures::Finding,
+    tags::node_to_be_asked,
+};
 
 /// Questions under way at once; what comes beyond goes on unasked.
 const MAX_OPEN: usize = 64;
@@ -38,69 +48,6 @@ const SIGNATURES_TAKE: u32 = 2;
 pub(crate) const FRESH: Duration = Duration::from_secs(30);
 /// So long an image is not asked for again whose registry could not say what it means: the nodes are asked.
 pub(crate) const DOUBT: Duration = Duration::from_secs(30);
-
-/// A question to a registry. It holds the login: it is not to be kept longer than the question is asked.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RegistryQuestion {
-    /// Which one, and how.
-    pub registry: RegistrySpec,
-    /// What.
-    pub wish: RegistryRequest,
-}
-
-/// What a registry is asked.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RegistryRequest {
-    /// Is the login right?
-    LogIn,
-    /// Which contents has this image?
-    Digest {
-        /// Its path there, such as `library/nginx`.
-        repository: String,
-        /// Its tag or digest.
-        reference: String,
-    },
-    /// Which contents has this image, and who signed them?
-    Signatures {
-        /// Its path there.
-        repository: String,
-        /// Its tag or digest.
-        reference: String,
-    },
-}
-
-/// What a registry says.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RegistryResponse {
-    /// The login is right.
-    Accepted,
-    /// The digest (`sha256:…`) of what was asked for.
-    Digest(String),
-    /// The digest, and every signature of it that there is.
-    Signatures(String, Vec<FoundSignature>),
-}
-
-/// Why a registry gave no answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RegistryRefusal {
-    /// It does not know the image.
-    Missing(String),
-    /// It does not let us.
-    Denied(String),
-    /// It could not be asked.
-    Unreachable(String),
-}
-
-impl fmt::Display for RegistryRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missing(why) | Self::Denied(why) | Self::Unreachable(why) => f.write_str(why),
-        }
-    }
-}
-
-/// What a registry answers.
-pub type RegistryAnswer = Result<RegistryResponse, RegistryRefusal>;
 
 /// Who waits for an answer.
 pub(crate) enum Waiter {
@@ -153,7 +100,7 @@ impl Registries {
 
     /// The declarations changed: what was not known may be now, and a name that tells no registry
     /// may mean another one's image.
-    pub(crate) fn declared_anew(&mut self, default: &DefaultRegistry) {
+    pub(crate) fn on_declaration_changed(&mut self, default: &DefaultRegistry) {
         self.doubted.clear();
         self.fresh.retain(|(image, _), (pin, _)| sound(image, pin.clone(), default).is_ok());
     }
@@ -194,12 +141,45 @@ fn has_given(store: &Store, image: &str) -> bool {
     pins.any(|pin| matches!(pin, ImagePin::Digest(it) if it.starts_with(&repository)))
 }
 
-impl Manager {
-    /// Takes a change: one that brings a new image or a registry is answered when the registry was asked.
-    pub(crate) fn change(&mut self, ask: Ask) {
-        if matches!(ask.request, Request::LogIn(_)) {
-            return self.log_in(ask);
+/// The error for a change whose registry has refused a question. `None`: the change goes on.
+fn refusal_of_change(
+    effects: &mut Effects,
+    host: &str,
+    image: Option<String>,
+    signatures: bool,
+    refusal: RegistryRefusal,
+) -> Option<ApiError> {
+    match (refusal, image) {
+        (RegistryRefusal::Missing(why), Some(image)) => {
+            let message = message!(ImageNotInRegistry { host, image, detail: why });
+            Some(vec![Problem { path: "image".into(), message }].into())
         }
+        // The policies that ask for signatures refuse the change, and say why there are none.
+        (_, Some(_)) if signatures => None,
+        (refusal, Some(image)) => {
+            effects.notice(format!(
+                "registry {host} could not say whether it has {image}: {refusal}; it is brought all the same, \
+                 and the nodes find out"
+            ));
+            None
+        }
+        (refusal, None) => {
+            Some(ApiError::new(ErrorCode::Invalid, message!(RegistryRefused { host, refusal })))
+        }
+    }
+}
+
+impl Images {
+    /// Holds back a change that brings a new image or registry until the registry or a node has answered.
+    /// Returns the change if nobody has to be asked.
+    pub(crate) fn resolve_image_first(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        agents: &Agents,
+        ask: Ask,
+    ) -> Option<Ask> {
         // A client gives one try less time than signatures may take: its next one gets the answer.
         let open = self.lead.iter_mut().flat_map(|lead| lead.registries.open.values_mut());
         let mut waiting = open.filter_map(|open| match &mut open.waiter {
@@ -210,28 +190,30 @@ impl Manager {
             ask.request_id.is_some()
                 && (it.request_id, &it.identity, &it.request) == (ask.request_id, &ask.identity, &ask.request)
         };
-        if let Some(former) = waiting.find(|it| is_same(it) && !self.queries.is_open(it.handle)) {
+        if let Some(former) = waiting.find(|it| is_same(it) && !effects.is_open(it.handle)) {
             **former = ask;
-            return;
+            return None;
         }
-        let (topic, node) = (self.to_be_asked(&ask.request), self.node_to_be_asked(&ask.request));
+        let (topic, node) =
+            (self.to_be_asked(raft, &ask.request), node_to_be_asked(raft.store(), agents, &ask.request));
         if self.lead.as_ref().is_none_or(|lead| lead.registries.open.len() >= MAX_OPEN) {
-            return self.carry_on(ask);
+            return Some(ask);
         }
         match (topic, node) {
-            (Some(topic), _) => self.ask_registry(topic, Waiter::Change(Box::new(ask))),
-            (None, Some((connection, image))) => self.ask_node(connection, image, ask),
-            (None, None) => self.carry_on(ask),
+            (Some(topic), _) => self.ask_registry(raft, effects, pki, topic, Waiter::Change(Box::new(ask))),
+            (None, Some((connection, image))) => self.ask_node(raft, effects, connection, image, ask),
+            (None, None) => return Some(ask),
         }
+        None
     }
 
     /// The registry that has to say something about a change, and what it is asked.
-    fn to_be_asked(&self, request: &Request) -> Option<Topic> {
+    fn to_be_asked(&self, raft: &Raft, request: &Request) -> Option<Topic> {
         let about = |image: String, signatures| {
-            let registry = self.store.registry_of(&image)?.spec.clone();
+            let registry = raft.store().registry_of(&image)?.spec.clone();
             Some(Topic { registry, image: Some(image), signatures })
         };
-        if let Some(image) = self.unsigned_image(request) {
+        if let Some(image) = self.unsigned_image(raft, request) {
             return about(image, true);
         }
         let brings = |spec: &ServiceSpec, old: Option<&ServiceSpec>| {
@@ -241,7 +223,7 @@ impl Manager {
             let asked = !known && tells_registry(image) && spec.template.container.pull != PullPolicy::Never;
             asked.then(|| image.clone())
         };
-        let stored = |reference: &str| self.store.resolve_service(reference).ok();
+        let stored = |reference: &str| raft.store().resolve_service(reference).ok();
         let image = match request {
             Request::Put { object: Object::Registry(spec), check: true, .. } => {
                 return Some(Topic { registry: (**spec).clone(), image: None, signatures: false });
@@ -262,14 +244,20 @@ impl Manager {
     }
 
     /// Asks what a tag means, if its registry is declared and lately knew an answer.
-    pub(crate) fn resolve_at_registry(&mut self, image: &str) -> bool {
-        let now = self.now.mono;
-        let Some(registry) = self.store.registry_of(image).map(|registry| registry.spec.clone()) else {
+    pub(crate) fn resolve_at_registry(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        image: &str,
+    ) -> bool {
+        let now = raft.now().mono;
+        let Some(registry) = raft.store().registry_of(image).map(|registry| registry.spec.clone()) else {
             return false;
         };
         let Some(lead) = &self.lead else { return false };
         // A manager that lacks the data key still can ask nodes.
-        if self.login(&registry).is_err() {
+        if pki.registry_login(raft, &registry).is_err() {
             return false;
         }
         if lead.registries.doubt(image, now).is_some() || lead.registries.open.len() >= MAX_OPEN {
@@ -278,17 +266,24 @@ impl Manager {
         let same = |open: &Open| matches!(open.waiter, Waiter::Pin) && open.image.as_deref() == Some(image);
         if !lead.registries.open.values().any(same) {
             let topic = Topic { registry, image: Some(image.to_owned()), signatures: false };
-            self.ask_registry(topic, Waiter::Pin);
+            self.ask_registry(raft, effects, pki, topic, Waiter::Pin);
         }
         true
     }
 
-    pub(crate) fn ask_registry(&mut self, topic: Topic, waiter: Waiter) {
+    pub(crate) fn ask_registry(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        topic: Topic,
+        waiter: Waiter,
+    ) {
         let Topic { registry, image, signatures } = topic;
-        let job = self.next_id();
-        let until = self.now.mono + self.patience(signatures);
+        let job = effects.next_id();
+        let until = raft.now().mono + registry_patience(raft, signatures);
         let host = registry.host.clone();
-        let complete = image.as_deref().and_then(|image| self.full_name(image));
+        let complete = image.as_deref().and_then(|image| completed_name(raft.store(), image));
         let place = complete.as_deref().and_then(ImageName::parse);
         let place = place.map(|name| (name.repository(), name.reference.to_owned()));
         let wish = match place {
@@ -298,7 +293,7 @@ impl Manager {
             Some((repository, reference)) => RegistryRequest::Digest { repository, reference },
             None => RegistryRequest::LogIn,
         };
-        let opened = self.opened(&registry);
+        let opened = pki.open_registry(raft, &registry);
         let Some(lead) = &mut self.lead else { return };
         let open = Open { host, node: None, image, signatures, waiter, until };
         lead.registries.open.insert(job, open);
@@ -306,15 +301,25 @@ impl Manager {
             Ok(registry) => registry,
             Err(error) => {
                 let why = format!("its login cannot be opened: {error}");
-                return self.on_registry_answered(job, Err(RegistryRefusal::Unreachable(why)));
+                return effects.signal(Signal::RegistryUnreachable { job, why });
             }
         };
-        self.act(Action::AskRegistry { job, question: Box::new(RegistryQuestion { registry, wish }) });
+        effects.act(Action::AskRegistry { job, question: Box::new(RegistryQuestion { registry, wish }) });
     }
 
-    pub(crate) fn on_registry_answered(&mut self, job: u64, answer: RegistryAnswer) {
-        let (now, at) = (self.now.mono, self.stamps.peek(self.now));
-        let default = self.store.default_registry();
+    pub(crate) fn on_registry_answered(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+
+        pki: &Pki,
+        agents: &mut Agents,
+        job: u64,
+        answer: RegistryAnswer,
+    ) {
+        let store = raft.store();
+        let (now, at) = (raft.now().mono, raft.cluster_time());
+        let default = store.default_registry();
         let Some(lead) = &mut self.lead else { return };
         let Some(open) = lead.registries.open.remove(&job) else { return };
         let Open { host, image, signatures, waiter, .. } = open;
@@ -325,14 +330,14 @@ impl Manager {
         };
         match (&answer, &image) {
             // It answers so to a mistyped name too.
-            (Err(RegistryRefusal::Denied(_)), Some(image)) if has_given(&self.store, image) => {
+            (Err(RegistryRefusal::Denied(_)), Some(image)) if has_given(store, image) => {
                 lead.registries.denied.entry(host.clone()).or_insert(at);
             }
             (Ok(_), _) => drop(lead.registries.denied.remove(&host)),
             (Err(_), _) => {}
         }
         // A login that is refused says nothing of one that is declared.
-        let is_declared = self.store.registries().iter().any(|it| it.spec.host == host);
+        let is_declared = store.registries().iter().any(|it| it.spec.host == host);
         if image.is_some() || problem.is_none() || !is_declared {
             lead.registries.said.insert(host.clone(), RegistrySaid { at, problem });
         }
@@ -365,72 +370,48 @@ impl Manager {
             }
             _ => {}
         }
-        match waiter {
-            Waiter::Change(ask) => self.change_answered(*ask, &host, (image, signatures), answer),
-            Waiter::Pin => self.pin_answered(&host, &image.unwrap_or_default(), answer),
-        }
-    }
-
-    fn change_answered(
-        &mut self,
-        ask: Ask,
-        host: &str,
-        (image, signatures): (Option<String>, bool),
-        answer: Result<Option<ImagePin>, RegistryRefusal>,
-    ) {
-        if !self.queries.is_open(ask.handle) {
-            return;
-        }
-        match (answer, image) {
-            (Ok(_), _) => {
+        match (waiter, answer) {
+            (Waiter::Change(ask), _) if !effects.is_open(ask.handle) => {}
+            (Waiter::Change(ask), Ok(_)) => {
                 // A tag that turned out to be of another image has signatures of its own.
-                match self.to_be_asked(&ask.request).filter(|topic| topic.signatures && !signatures) {
-                    Some(topic) => self.ask_registry(topic, Waiter::Change(Box::new(ask))),
-                    None => self.carry_on(ask),
+                match self.to_be_asked(raft, &ask.request).filter(|topic| topic.signatures && !signatures) {
+                    Some(topic) => self.ask_registry(raft, effects, pki, topic, Waiter::Change(ask)),
+                    None => effects.signal(Signal::Resume(ask)),
                 }
             }
-            (Err(RegistryRefusal::Missing(why)), Some(image)) => {
-                let message = message!(ImageNotInRegistry { host, image, detail: why });
-                let problem = Problem { path: "image".into(), message };
-                self.refuse(&Asked::of(&ask), vec![problem].into());
+            (Waiter::Change(ask), Err(refusal)) => {
+                let signal = match refusal_of_change(effects, &host, image, signatures, refusal) {
+                    Some(error) => Signal::Refuse { ask, error: Box::new(error) },
+                    None => Signal::Resume(ask),
+                };
+                effects.signal(signal);
             }
-            // The policies that ask for signatures refuse it, and say why there are none.
-            (Err(_), Some(_)) if signatures => self.carry_on(ask),
-            (Err(refusal), Some(image)) => {
-                self.notice(format!(
-                    "registry {host} could not say whether it has {image}: {refusal}; it is brought all the same, \
-                     and the nodes find out"
-                ));
-                self.carry_on(ask);
+            (Waiter::Pin, Ok(None)) => {}
+            (Waiter::Pin, Ok(Some(pin))) => {
+                let resolution =
+                    Resolution { from: None, image: &image.unwrap_or_default(), outcome: Ok(pin) };
+                self.on_image_resolved(raft, effects, pki, agents, resolution);
             }
-            (Err(refusal), None) => {
-                let message = message!(RegistryRefused { host, refusal });
-                self.refuse(&Asked::of(&ask), ApiError::new(ErrorCode::Invalid, message));
-            }
-        }
-    }
-
-    fn pin_answered(&mut self, host: &str, image: &str, answer: Result<Option<ImagePin>, RegistryRefusal>) {
-        match answer {
-            Ok(Some(pin)) => self.on_image_resolved(None, image, Ok(pin)),
-            Ok(None) => {}
-            Err(refusal) => {
-                self.notice(format!(
+            (Waiter::Pin, Err(refusal)) => {
+                let image = image.unwrap_or_default();
+                effects.notice(format!(
                     "registry {host} could not say what \"{image}\" means: {refusal}; a node is asked"
                 ));
-                self.ask_nodes_instead(image);
+                self.ask_nodes_instead(raft.store(), agents, &image);
             }
         }
-    }
-
-    /// For one answer. Signatures take several.
-    fn patience(&self, signatures: bool) -> Duration {
-        self.config.knobs.registry_patience * if signatures { SIGNATURES_TAKE } else { 1 }
     }
 
     /// Nobody waits longer than the patience for a registry, whatever the shell does.
-    pub(crate) fn expire_registries(&mut self) {
-        let now = self.now.mono;
+    pub(crate) fn expire_registries(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+
+        pki: &Pki,
+        agents: &mut Agents,
+    ) {
+        let now = raft.now().mono;
         let Some(lead) = &self.lead else { return };
         let open = lead.registries.open.iter();
         let late: Vec<(u64, bool, bool)> = open
@@ -439,47 +420,65 @@ impl Manager {
             .collect();
         for (job, signatures, of_node) in late {
             if of_node {
-                self.node_answered(job, Err("the node that was asked does not answer".into()));
+                self.node_answered(
+                    raft,
+                    effects,
+                    pki,
+                    job,
+                    Err("the node that was asked does not answer".into()),
+                );
                 continue;
             }
-            let why = format!("it did not answer within {} s", self.patience(signatures).as_secs());
-            self.on_registry_answered(job, Err(RegistryRefusal::Unreachable(why)));
+            let why = format!("it did not answer within {} s", registry_patience(raft, signatures).as_secs());
+            self.on_registry_answered(
+                raft,
+                effects,
+                pki,
+                agents,
+                job,
+                Err(RegistryRefusal::Unreachable(why)),
+            );
         }
     }
 
     /// The lead ends: who waits for a registry's word asks the next leader.
-    pub(crate) fn end_registries(&mut self) {
+    pub(crate) fn end_registries(&mut self, effects: &mut Effects) {
         let Some(lead) = &mut self.lead else { return };
         for (_, open) in std::mem::take(&mut lead.registries.open) {
             if let Waiter::Change(ask) = open.waiter {
                 let message = message!(LeaderChanged);
-                self.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
+                effects.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
             }
         }
     }
 
     /// Registries that have begun to refuse the login.
-    pub(crate) fn registries_waiting(&self) -> impl Iterator<Item = Waiting> {
+    pub(crate) fn registries_waiting(&self, store: &Store) -> impl Iterator<Item = Waiting> {
         self.lead.iter().flat_map(|lead| &lead.registries.denied).filter_map(|(host, since)| {
-            self.store.registries().iter().find(|it| it.spec.host == *host)?;
+            store.registries().iter().find(|it| it.spec.host == *host)?;
             let why = message!(RegistryLoginRefused);
-            Some(Waiting::new(SubjectKind::Cluster.named(format!("registry {host}")), why.into(), *since))
+            Some(Waiting::new(SubjectKind::Cluster.named(format!("registry {host}")), why, *since))
         })
     }
 
     /// A list of objects; of registries with what each said to this leader.
-    pub(crate) fn list(&self, kind: ObjectKind) -> Response {
-        let mut list = self.present().list(kind);
+    pub(crate) fn list_objects(&self, raft: &Raft, kind: ObjectKind) -> Response {
+        let mut list = raft.present().list(kind);
         if let (Response::Registries(views), Some(lead)) = (&mut list, &self.lead) {
             views.iter_mut().for_each(|view| view.said = lead.registries.said.get(&view.host).cloned());
         }
         list
     }
+}
 
-    /// An image's name with its registry; `None`: only nodes can have it.
-    fn full_name(&self, image: &str) -> Option<String> {
-        self.store.default_registry().complete(image).map(Cow::into_owned)
-    }
+/// For one answer. Signatures take several.
+fn registry_patience(raft: &Raft, signatures: bool) -> Duration {
+    raft.config().knobs.registry_patience * if signatures { SIGNATURES_TAKE } else { 1 }
+}
+
+/// An image's name with its registry; `None`: only nodes can have it.
+fn completed_name(store: &Store, image: &str) -> Option<String> {
+    store.default_registry().complete(image).map(Cow::into_owned)
 }
 
 /// An image's name with its contents in place of its tag.

@@ -14,7 +14,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{Manager, restore_credentials, session::Hello};
+use crate::{agents::Agents, raft::Raft, restore_credentials, session::Hello};
 
 /// Differences that the status lists; the others are counted.
 const MAX_LISTED: usize = 200;
@@ -62,20 +62,20 @@ fn describe_extra(store: &Store, task: &RunningTask, host: &str) -> Message {
     message!(RestoreReleaseDiffers { running, release: service.template.0, restored })
 }
 
-impl Manager {
+impl Agents {
     /// The notice of a pending restore, for `status` and `why`.
-    pub(crate) fn restore_notice(&self) -> Option<Message> {
-        self.is_restore_pending().then(|| message!(RestorePending { command: CONFIRM_COMMAND }))
+    pub(crate) fn restore_notice(&self, store: &Store) -> Option<Message> {
+        self.is_restore_pending(store).then(|| message!(RestorePending { command: CONFIRM_COMMAND }))
     }
 
     /// The notice of a pending restore, followed by the differences as far as this manager knows them.
-    pub(crate) fn restore_waiting(&self) -> Vec<Waiting> {
-        let Some(notice) = self.restore_notice() else { return Vec::new() };
-        let store = &self.store;
-        let restored = self.pending_restore().and_then(|_| store.cluster()?.restored);
-        let since = restored.unwrap_or_else(|| self.cluster_time());
+    pub(crate) fn restore_waiting(&self, raft: &Raft) -> Vec<Waiting> {
+        let Some(notice) = self.restore_notice(raft.store()) else { return Vec::new() };
+        let store = raft.store();
+        let restored = raft.store().pending_restore().and_then(|_| store.cluster()?.restored);
+        let since = restored.unwrap_or_else(|| raft.cluster_time());
         let mut lines = Vec::new();
-        if self.pending_restore().is_some_and(|it| !it.credentials_checked)
+        if raft.store().pending_restore().is_some_and(|it| !it.credentials_checked)
             && restore_credentials::has_any(store)
         {
             lines.push(restore_credentials::unchecked_message());

@@ -16,15 +16,12 @@ use model::{
     node::{Node, NodeState},
     route::{Endpoint, NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
     sealed::Clear,
-    session::{ManagerMessage, RouteChange},
+    session::{Fence, ManagerMessage, RouteChange},
     task::Task,
 };
 use store::{Change, Store};
 
-use crate::{
-    Action, Manager, parts,
-    session::{Open, Sessions, State},
-};
+use crate::{Action, agents::Agents, effects::Effects, parts, pki::Pki, raft::Raft, routing::Routing};
 
 /// What a service's route takes at most beside its endpoints and ports, encoded, with its names.
 const ROUTE: usize = 256;
@@ -67,6 +64,9 @@ pub(crate) struct Routes {
 /// What one node was sent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sent {
+    node: NodeId,
+    term: u64,
+    session: u64,
     sequence: u64,
     services: BTreeMap<ServiceId, Arc<ServiceRoute>>,
     /// How many endpoints of these services each node has; no entry for none.
@@ -83,6 +83,10 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
+    pub(crate) fn new(node: NodeId, fence: Fence) -> Self {
+        Self { node, term: fence.term, session: fence.session, ..Self::default() }
+    }
+
     /// Its mesh does not go by the newest table yet.
     pub(crate) fn is_behind(&self) -> bool {
         self.sequence > self.routed.map_or(0, |version| version.sequence)
@@ -215,88 +219,84 @@ impl Routes {
     }
 }
 
-impl Manager {
+impl Routing {
     /// Sends every node what is new for it.
-    pub(crate) fn dispatch_routes(&mut self) {
-        let cookies = self.secret_of_cookies();
+    pub(crate) fn dispatch_routes(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, agents: &Agents) {
+        let store = raft.store();
+        let cookies = self.secret_of_cookies(store, pki, agents);
         let Some(lead) = &mut self.lead else { return };
         let routes = &mut lead.routes;
         let is_baked = cookies.map(|cookies| routes.cookies = cookies).is_some();
-        let (changed, moved) = routes.refresh(&self.store);
+        let (changed, moved) = routes.refresh(store);
         let nodes = std::mem::take(&mut routes.nodes);
         if changed.is_empty() && nodes.is_empty() {
             return;
         }
-        let limit = self.config.knobs.assignment_part;
+        let limit = raft.config().knobs.assignment_part;
         let mut messages = Vec::new();
-        let Sessions { by_connection, by_node, .. } = &mut self.sessions;
+
         let is_for_all = !changed.is_empty() || moved || is_baked;
         let mut connections: Vec<u64> = match is_for_all {
-            true => by_connection.keys().copied().collect(),
-            false => nodes.iter().filter_map(|node| by_node.get(node)).copied().collect(),
+            true => lead.sent.keys().copied().collect(),
+            false => nodes.iter().filter_map(|node| agents.connection_of(Some(*node))).collect(),
         };
         connections.sort_unstable();
         for connection in &connections {
-            let Some(session) = by_connection.get_mut(connection) else { continue };
-            let State::Open(open) = &mut session.state else { continue };
-            let Some(node) = self.store.node(session.node) else {
+            let Some(sent) = lead.sent.get_mut(connection) else { continue };
+            let Some(node) = store.node(sent.node) else {
                 continue;
             };
-            let own = nodes.contains(&session.node);
-            if let Some(change) = routes.change_for(&self.store, node, open, &changed, own, moved) {
+            let own = nodes.contains(&sent.node);
+            if let Some(change) = routes.change_for(store, node, sent, &changed, own, moved) {
                 messages.extend(split(change, limit).map(|part| (*connection, part)));
             }
         }
         for (connection, part) in messages {
-            self.act(Action::SendAgent { connection, message: ManagerMessage::Routes(Box::new(part)) });
+            effects.act(Action::SendAgent { connection, message: ManagerMessage::Routes(Box::new(part)) });
         }
     }
 
     /// What sticky cookies are to be made with from now on, if that is news. It comes to all nodes at once, as soon as those that answer
     /// clients are connected: a client whose cookie some nodes do not understand would change its replica again and again.
-    fn secret_of_cookies(&self) -> Option<Clear> {
+    fn secret_of_cookies(&self, store: &Store, pki: &Pki, agents: &Agents) -> Option<Clear> {
         let lead = self.lead.as_ref().filter(|lead| lead.routes.cookies.is_empty())?;
         if lead.routes.nodes.is_empty() {
             // Nobody came since it was last looked.
             return None;
         }
-        let is_connected = |node: &Node| self.agent_of(Some(node.id)).is_some();
+        let is_connected = |node: &Node| agents.connection_of(Some(node.id)).is_some();
         // Known ones first: a missing server is found without a look at all workstations.
-        let known = lead.routes.ingress.iter().filter_map(|id| self.store.node(*id));
-        let nodes = known.chain(self.store.nodes());
+        let known = lead.routes.ingress.iter().filter_map(|id| store.node(*id));
+        let nodes = known.chain(store.nodes());
         if !nodes.filter(|node| node.state == NodeState::Ready && routes::is_ingress(node)).all(is_connected)
         {
             return None;
         }
-        Some(seal::derived(self.authority_key().ok()?.reveal(), "orch sticky cookies"))
+        Some(seal::derived(pki.authority_key(store).ok()?.reveal(), "orch sticky cookies"))
     }
 
     /// A node's mesh goes by a table from now on.
     pub(crate) fn on_routed(&mut self, connection: u64, version: RouteVersion) {
-        if let Some(session) = self.sessions.by_connection.get_mut(&connection)
-            && let State::Open(open) = &mut session.state
-            && (version.term, version.session) == (open.fence.term, open.fence.session)
+        if let Some(sent) = self.lead.as_mut().and_then(|lead| lead.sent.get_mut(&connection))
+            && (version.term, version.session) == (sent.term, sent.session)
         {
-            open.routes.routed = open.routes.routed.max(Some(version));
+            sent.routed = sent.routed.max(Some(version));
         }
     }
 
     /// Nodes that are connected and whose mesh does not go by their newest table yet, by name.
-    pub(crate) fn routers_behind(&self) -> Vec<String> {
-        self.behind().map(|node| node.facts.hostname.clone()).collect()
+    pub(crate) fn routers_behind(&self, store: &Store) -> Vec<String> {
+        self.behind(store).map(|node| node.facts.hostname.clone()).collect()
     }
 
     /// Whether any of them is one of these.
-    pub(crate) fn are_behind(&self, of: impl Fn(&Node) -> bool) -> bool {
-        self.behind().any(of)
+    pub(crate) fn are_behind(&self, store: &Store, of: impl Fn(&Node) -> bool) -> bool {
+        self.behind(store).any(of)
     }
 
-    fn behind(&self) -> impl Iterator<Item = &Node> {
-        let behind = self.sessions.by_connection.values().filter(|session| match &session.state {
-            State::Open(open) => open.routes.is_behind(),
-            _ => false,
-        });
-        behind.filter_map(|session| self.store.node(session.node))
+    fn behind<'s>(&'s self, store: &'s Store) -> impl Iterator<Item = &'s Node> {
+        let behind = self.lead.iter().flat_map(|lead| lead.sent.values()).filter(|sent| sent.is_behind());
+        behind.filter_map(|sent| store.node(sent.node))
     }
 }
 
@@ -306,18 +306,18 @@ impl Routes {
         &self,
         store: &Store,
         node: &Node,
-        open: &mut Open,
+        sent: &mut Sent,
         changed: &BTreeSet<ServiceId>,
         own: bool,
         moved: bool,
     ) -> Option<RouteChange> {
-        let first = open.routes.sequence == 0;
+        let first = sent.sequence == 0;
         let (ingress, networks) = if first || own {
             (routes::is_ingress(node), routes::networks_on(store, node))
         } else {
-            (open.routes.ingress, open.routes.networks.clone())
+            (sent.ingress, sent.networks.clone())
         };
-        let sent = &mut open.routes;
+
         let outbound = routes::dialled(node).is_none();
         let sight = (ingress, outbound, &networks) != (sent.ingress, sent.outbound, &sent.networks);
         let mut upsert = Vec::new();
@@ -364,11 +364,7 @@ impl Routes {
         }
         sent.sequence += 1;
         let change = RouteChange {
-            version: RouteVersion {
-                term: open.fence.term,
-                session: open.fence.session,
-                sequence: sent.sequence,
-            },
+            version: RouteVersion { term: sent.term, session: sent.session, sequence: sent.sequence },
             whole: first,
             ingress,
             outbound,

@@ -20,7 +20,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{Manager, proposal::Purpose};
+use crate::{effects::Effects, proposal::Purpose, raft::Raft, routing::Routing};
 
 /// Failures that are too few to judge by: clients go away, and a start has its first moments.
 pub(crate) const FEW: u64 = 10;
@@ -59,11 +59,11 @@ pub(crate) struct OutlierStats {
     failing: BTreeMap<TaskId, BTreeMap<NodeId, (Seen, ClusterTime)>>,
 }
 
-impl Manager {
-    pub(crate) fn on_seen(&mut self, node: NodeId, seen: Vec<Seen>) {
-        let time = self.cluster_time();
+impl Routing {
+    pub(crate) fn on_seen(&mut self, raft: &Raft, effects: &mut Effects, node: NodeId, seen: Vec<Seen>) {
+        let time = raft.cluster_time();
         let Some(lead) = &mut self.lead else { return };
-        let (store, led) = (&self.store, self.now.mono.since(lead.began));
+        let (store, led) = (raft.store(), raft.now().mono.since(raft.lead_began()));
         lead.outliers.failing.retain(|task, _| store.task(*task).is_some_and(Task::is_active));
         for seen in
             seen.iter().filter(|seen| seen.failures.max(seen.late) > 0 && store.task(seen.task).is_some())
@@ -123,7 +123,7 @@ impl Manager {
         }
         let judge = |(task, service, rollout)| judge(store, task, service, rollout, sights);
         let faults: Vec<Command> = judged.into_iter().filter_map(judge).collect();
-        faults.into_iter().for_each(|command| self.propose_own(command, Purpose::Nobody));
+        faults.into_iter().for_each(|command| effects.propose_own(command, Purpose::Nobody));
     }
 }
 

@@ -25,15 +25,24 @@ use model::{
     session::{AgentMessage, Fence, ManagerAddress, ManagerMessage, PROTOCOL, TaskReport},
     status::SubjectKind,
     task::Observed,
-    time::{Instant, WallTime},
+    time::Instant,
+};
+use store::Store;
+
+use crate::{
+    Action,
+    agents::Agents,
+    checkpoint,
+    clock_skew::ClockError,
+    dispatch::Sent,
+    effects::{Effects, Signal},
+    lookup::to_u32,
+    pki::Pki,
+    proposal::Purpose,
+    raft::Raft,
+    restore_homes::{has_forgotten_tasks, is_from_before},
 };
 
-use crate::{Action, Manager, checkpoint, dispatch::Sent, proposal::Purpose, routes, views::to_u32};
-
-/// So far a clock may be off: the network and a busy machine take their time, and logs are compared by people.
-const CLOCK_OFF: Duration = Duration::from_secs(30);
-/// A cluster's time that is off by less is right again within the hour.
-const TIME_OFF: Duration = Duration::from_secs(6 * 60);
 /// Agents connected to one leader: the size that it is measured for, twice over.
 const MAX_SESSIONS: usize = 20_000;
 /// Every agent beats at least so often within the patience with its node.
@@ -87,10 +96,9 @@ pub(crate) struct Open {
     pub(crate) offered: Option<u64>,
     /// The next set is a whole one.
     pub(crate) whole: bool,
-    pub(crate) routes: routes::Sent,
     pub(crate) checkpoint: checkpoint::Sent,
     /// The time between two beats that it was asked for.
-    heartbeat: Duration,
+    pub(crate) heartbeat: Duration,
 }
 
 pub(crate) enum State {
@@ -123,7 +131,7 @@ pub(crate) struct Session {
     again: bool,
     run: u64,
     /// How wrong the node's clock is, where it is, and since when.
-    clock: Option<(ClockError, Instant)>,
+    pub(crate) clock: Option<(ClockError, Instant)>,
 }
 
 impl Session {
@@ -135,21 +143,6 @@ impl Session {
     /// The newest facts that the agent has sent, which may not be in the log yet.
     pub(crate) fn latest_facts(&self) -> &Facts {
         self.facts.as_ref().unwrap_or(&self.last_facts)
-    }
-}
-
-/// By how much a clock is wrong.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ClockError {
-    off: Duration,
-    is_ahead: bool,
-}
-
-impl ClockError {
-    /// `None`: it is right enough.
-    fn of(clock: WallTime, own: WallTime) -> Option<Self> {
-        let off = Duration::from_micros(clock.0.abs_diff(own.0));
-        (off >= CLOCK_OFF).then_some(Self { off, is_ahead: clock > own })
     }
 }
 
@@ -224,22 +217,35 @@ impl Sessions {
     }
 }
 
-impl Manager {
-    /// Whether a node has no session, or has missed several heartbeats.
-    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
-        let Some(lead) = &self.lead else { return false };
-        let Some((_, open)) = self.agent_of(Some(node)) else { return true };
-        lead.liveness.silence(node, self.now.mono).is_some_and(|silence| silence > 3 * open.heartbeat)
+impl Agents {
+    /// Tells an agent whose session is open what the authority is, unless it has been the only one ever.
+    /// `is_stale`: the state may have an older key of the node, which then has to get a new one.
+    fn tell_agent_of_authority(&self, store: &Store, effects: &mut Effects, connection: u64, is_stale: bool) {
+        let Some(cluster) = store.cluster() else { return };
+        let Some(session) = self.sessions.by_connection.get(&connection) else { return };
+        if !matches!(session.state, State::Open(_)) || (cluster.authority.former.is_empty() && !is_stale) {
+            return;
+        }
+        let behind = |node: &Node| cluster.authority.is_behind(node.certificate, node.joined);
+        let renew = is_stale || store.node(session.node).is_some_and(behind);
+        let message = ManagerMessage::Authority { bundle: cluster.authority.bundle(), renew };
+        effects.act(Action::SendAgent { connection, message });
     }
 
-    pub(crate) fn on_agent_opened(&mut self, connection: u64, identity: Identity) {
+    pub(crate) fn on_agent_opened(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        connection: u64,
+        identity: Identity,
+    ) {
         let Identity::Node(node) = identity else {
-            return self.close_agent(connection, "only agents open sessions");
+            return close_agent(effects, connection, "only agents open sessions");
         };
         if self.sessions.len() >= MAX_SESSIONS {
-            return self.close_agent(connection, "too many agents are connected to this manager");
+            return close_agent(effects, connection, "too many agents are connected to this manager");
         }
-        self.sessions.silent_until.insert((self.now.mono + HELLO_WITHIN, connection));
+        self.sessions.silent_until.insert((raft.now().mono + HELLO_WITHIN, connection));
         let session = Session {
             node,
             state: State::Opening,
@@ -257,14 +263,14 @@ impl Manager {
         self.sessions.by_connection.insert(connection, session);
     }
 
-    pub(crate) fn on_agent_closed(&mut self, connection: u64) {
+    pub(crate) fn on_agent_closed(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, connection: u64) {
         let Some(session) = self.sessions.remove(connection) else { return };
-        self.forget_pins_asked_of(connection);
-        // One that was not welcome yet has wished for nothing, and there may be another one that has.
-        if let (State::Open(_), Some(lead)) = (&session.state, &mut self.lead) {
-            lead.pulls.forget_node(session.node);
-        }
         let node = session.node;
+        effects.signal(Signal::SessionClosed {
+            connection,
+            node,
+            was_open: matches!(session.state, State::Open(_)),
+        });
         if self.sessions.rivals.get(&node).is_some_and(|rival| rival.connection == connection) {
             self.sessions.rivals.remove(&node);
         }
@@ -272,11 +278,18 @@ impl Manager {
             if let Some(lead) = &mut self.lead {
                 lead.liveness.closed(node);
             }
-            self.admit_rival(node);
+            self.admit_rival(raft, effects, pki, node);
         }
     }
 
-    pub(crate) fn on_agent_message(&mut self, connection: u64, message: AgentMessage) {
+    pub(crate) fn on_agent_message(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        connection: u64,
+        message: AgentMessage,
+    ) {
         let Some(session) = self.sessions.by_connection.get(&connection) else { return };
         let node = session.node;
         match (&session.state, message) {
@@ -309,29 +322,42 @@ impl Manager {
                     running,
                     is_from_before: false,
                 };
-                self.on_hello(connection, Box::new(hello));
+                self.on_hello(raft, effects, pki, connection, Box::new(hello));
             }
-            (State::Opening, _) => self.drop_session(connection, "an agent says hello first"),
-            (_, AgentMessage::Hello { .. }) => self.drop_session(connection, "a second hello"),
+            (State::Opening, _) => {
+                self.drop_session(raft, effects, pki, connection, "an agent says hello first")
+            }
+            (_, AgentMessage::Hello { .. }) => {
+                self.drop_session(raft, effects, pki, connection, "a second hello")
+            }
             (State::Waiting(_) | State::Doubted(_) | State::Registering(..), _) => {}
             // Not counted as heard, so that it is waited for with the patience that it had.
             (State::Open(open), message)
-                if open.heartbeat > self.usual_heartbeat(node)
+                if open.heartbeat > usual_heartbeat(raft, node)
                     && !matches!(message, AgentMessage::Goodbye { .. } | AgentMessage::Pong)
-                    && open.heartbeat > self.longest_heartbeat(node) =>
+                    && open.heartbeat > longest_heartbeat(raft.store(), node) =>
             {
-                self.drop_session(connection, "it has to beat more often from now on");
+                self.drop_session(raft, effects, pki, connection, "it has to beat more often from now on");
             }
-            (State::Open(_), message) => self.on_session_message(connection, node, message),
+            (State::Open(_), message) => {
+                self.on_session_message(raft, effects, pki, connection, node, message)
+            }
         }
     }
 
-    fn on_hello(&mut self, connection: u64, hello: Box<Hello>) {
-        if self.node.role() != consensus::Role::Leader {
-            return self.redirect(connection);
+    fn on_hello(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        connection: u64,
+        hello: Box<Hello>,
+    ) {
+        if raft.node().role() != consensus::Role::Leader {
+            return self.redirect(raft, effects, pki, connection);
         }
-        if self.is_serving() && self.lead.is_some() && self.store.cluster().is_some() {
-            return self.admit_session(connection, hello);
+        if raft.can_work() {
+            return self.admit_session(raft, effects, pki, connection, hello);
         }
         if let Some(session) = self.sessions.by_connection.get_mut(&connection) {
             session.state = State::Waiting(hello);
@@ -339,7 +365,7 @@ impl Manager {
     }
 
     /// The lead began: those that wait are admitted.
-    pub(crate) fn admit_waiting_sessions(&mut self) {
+    pub(crate) fn admit_waiting_sessions(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
         let waiting = |(connection, session): (&u64, &Session)| {
             matches!(session.state, State::Waiting(_)).then_some(*connection)
         };
@@ -347,78 +373,93 @@ impl Manager {
         for connection in connections {
             let Some(session) = self.sessions.by_connection.get_mut(&connection) else { continue };
             if let State::Waiting(hello) = std::mem::replace(&mut session.state, State::Opening) {
-                self.on_hello(connection, hello);
+                self.on_hello(raft, effects, pki, connection, hello);
             }
         }
     }
 
-    fn admit_session(&mut self, connection: u64, mut hello: Box<Hello>) {
+    fn admit_session(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        connection: u64,
+        mut hello: Box<Hello>,
+    ) {
+        let store = raft.store();
         let Some(id) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
             return;
         };
         let problems = model::validate::validate_facts(&hello.facts);
         if let Some(problem) = problems.first() {
-            return self.reject(connection, format!("the facts of the node are not valid: {problem}"));
+            return self.reject(
+                raft,
+                effects,
+                pki,
+                connection,
+                format!("the facts of the node are not valid: {problem}"),
+            );
         }
-        hello.is_from_before = self.is_from_before(hello.fence);
-        if !self.check_checkpoint(id, &mut hello) {
+        hello.is_from_before = is_from_before(raft, hello.fence);
+        if !self.check_checkpoint(raft, effects, pki, id, &mut hello) {
             if let Some(session) = self.sessions.by_connection.get_mut(&connection) {
                 session.state = State::Waiting(hello);
             }
             return;
         }
-        if self.store.node(id).is_none() {
+        if store.node(id).is_none() {
             let host = &hello.facts.hostname;
             let message = format!(
                 "node {id} ({host}) is not (or no longer) of this cluster; run `orch-agent leave` there, and join again"
             );
-            return self.reject(connection, message);
+            return self.reject(raft, effects, pki, connection, message);
         }
         if hello.protocol < PROTOCOL {
             let message = format!(
                 "orch-agent {} is not supported; its containers keep running. Upgrade it to version {}: orchctl upgrade",
-                hello.facts.agent, self.config.version
+                hello.facts.agent,
+                raft.config().version
             );
-            return self.reject(connection, message);
+            return self.reject(raft, effects, pki, connection, message);
         }
         if let Some(older) = self.rival_of(id, connection, hello.run) {
-            let until = self.now.mono + PONG_WITHIN;
+            let until = raft.now().mono + PONG_WITHIN;
             // One of the two is there.
             if let Some(lead) = &mut self.lead {
-                lead.liveness.beat(&self.store, id, self.now.mono);
+                lead.liveness.beat(store, id, raft.now().mono);
             }
             if let Some(session) = self.sessions.by_connection.get_mut(&connection) {
                 session.state = State::Doubted(hello);
             }
             if let Some(other) = self.sessions.rivals.insert(id, Rival { connection, until }) {
-                self.drop_session(other.connection, "the agent has connected anew");
+                self.drop_session(raft, effects, pki, other.connection, "the agent has connected anew");
             }
-            return self.act(Action::SendAgent { connection: older, message: ManagerMessage::Ping });
+            return effects.act(Action::SendAgent { connection: older, message: ManagerMessage::Ping });
         }
-        hello.facts = self.facts_to_record(id, hello.facts);
-        let Some(node) = self.store.node(id) else { return };
-        let incarnation = self.incarnation(node, &hello);
+        hello.facts = self.facts_to_record(raft, effects, id, hello.facts);
+        let Some(node) = store.node(id) else { return };
+        let incarnation = self.next_incarnation(raft, node, &hello);
         let registered = node.state == NodeState::Ready && node.incarnation == incarnation;
         // A registration on its way may be that of the last connection, with older facts: these come after it.
-        let overtaken = self.proposals.any(|of| matches!(of, Purpose::Register { node } if *node == id));
+        let overtaken = effects.proposals().any(|of| matches!(of, Purpose::Register { node } if *node == id));
         let settled = registered && node.facts == hello.facts && !overtaken;
-        if !settled && !self.sessions.may_register(id, self.now.mono) {
-            return self.drop_session(connection, "the node registers too often");
+        if !settled && !self.sessions.may_register(id, raft.now().mono) {
+            return self.drop_session(raft, effects, pki, connection, "the node registers too often");
         }
         if let Some(old) = self.sessions.by_node.insert(id, connection).filter(|old| *old != connection) {
-            self.drop_session(old, "the agent has connected anew");
+            self.drop_session(raft, effects, pki, old, "the agent has connected anew");
         }
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         session.last_facts = hello.facts.clone();
         session.run = hello.run;
-        self.doubt_homes(id, &hello);
+        self.doubt_homes(store, effects, id, &hello);
         if settled {
-            return self.welcome(connection, &hello, incarnation);
+            return self.welcome(raft, effects, connection, &hello, incarnation);
         }
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         let facts = hello.facts.clone();
         session.state = State::Registering(hello, incarnation);
-        self.propose_own(Command::NodeUp { id, incarnation, facts }, Purpose::Register { node: id });
+        effects.propose_own(Command::NodeUp { id, incarnation, facts }, Purpose::Register { node: id });
     }
 
     /// The older connection of a node, if that may be another machine's.
@@ -429,16 +470,16 @@ impl Manager {
     }
 
     /// The older agent is there: the newcomer is another machine.
-    pub(crate) fn refuse_rival(&mut self, node: NodeId) {
+    pub(crate) fn refuse_rival(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, node: NodeId) {
         let Some(Rival { connection, .. }) = self.sessions.rivals.remove(&node) else { return };
         let Some(session) = self.sessions.by_connection.get(&connection) else { return };
         let State::Doubted(hello) = &session.state else { return };
-        let (hostname, now) = (hello.facts.hostname.clone(), self.now.mono);
-        let name = self.store.node(node).map(|node| node.facts.hostname.clone()).unwrap_or_default();
+        let (hostname, now) = (hello.facts.hostname.clone(), raft.now().mono);
+        let name = raft.store().node(node).map(|node| node.facts.hostname.clone()).unwrap_or_default();
         self.sessions.doubles.retain(|_, double| now.since(double.last) < RIVAL_GONE);
         let since = self.sessions.doubles.get(&node).map(|double| double.since);
         if since.is_none() {
-            self.warn(format!(
+            effects.warn(format!(
                 "a machine called {hostname} has a copy of the identity of node {name} and is refused"
             ));
         }
@@ -447,105 +488,72 @@ impl Manager {
             "this machine has a copy of the identity of node {name} ({node}), which runs elsewhere. To make it a node of its own: \
              orch-agent leave, then orch-agent join with a fresh token; do not remove node {name}"
         );
-        self.act(Action::SendAgent {
+        effects.act(Action::SendAgent {
             connection,
             message: ManagerMessage::Refused { message, again: Some(RIVAL_AGAIN) },
         });
-        self.drop_session(connection, "another machine is this node");
+        self.drop_session(raft, effects, pki, connection, "another machine is this node");
     }
 
     /// The older connection of the node is gone.
-    fn admit_rival(&mut self, node: NodeId) {
+    fn admit_rival(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, node: NodeId) {
         let Some(Rival { connection, .. }) = self.sessions.rivals.remove(&node) else { return };
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         if let State::Doubted(hello) = std::mem::replace(&mut session.state, State::Opening) {
-            self.on_hello(connection, hello);
+            self.on_hello(raft, effects, pki, connection, hello);
         }
     }
 
     /// Machines that are refused because they are copies, for the status.
-    pub(crate) fn doubles_waiting(&self) -> Vec<Waiting> {
-        let now = self.now.mono;
+    pub(crate) fn doubles_waiting(&self, raft: &Raft) -> Vec<Waiting> {
+        let now = raft.now().mono;
         let lately = self.sessions.doubles.iter().filter(|(_, double)| now.since(double.last) < RIVAL_GONE);
         let waiting = |(node, double): (&NodeId, &Double)| {
-            let name = &self.store.node(*node)?.facts.hostname;
+            let name = &raft.store().node(*node)?.facts.hostname;
             let why = message!(IdentityCopied { hostname: double.hostname });
-            let since = self.time_before(now.since(double.since));
+            let since = raft.time_before(now.since(double.since));
             Some(Waiting::new(SubjectKind::Node.named(name), why, since))
         };
         lately.filter_map(waiting).collect()
     }
 
-    /// Compares a node's clock with that of this machine.
-    pub(crate) fn note_clock(&mut self, connection: u64, clock: Option<WallTime>) {
-        let (own, now) = (self.now.wall, self.now.mono);
-        let session = self.sessions.by_connection.get_mut(&connection);
-        let Some((session, clock)) = session.zip(clock) else { return };
-        let error = ClockError::of(clock, own);
-        let since = session.clock.map_or(now, |(_, since)| since);
-        session.clock = error.map(|error| (error, since));
-    }
-
-    /// That the cluster's time is not that of this machine, for the status.
-    pub(crate) fn time_waiting(&self) -> Option<Waiting> {
-        let since = self.cluster_time();
-        let error = ClockError::of(WallTime(since.0), self.now.wall);
-        let ClockError { off, is_ahead } = error.filter(|error| error.off >= TIME_OFF)?;
-        let (side, remedy) = match is_ahead {
-            true => ("ahead of", "a backup from before that time ends it"),
-            false => ("behind", "stopping all managers together ends it"),
-        };
-        let why =
-            message!(ClusterTimeOff { seconds: off.as_secs(), side, manager: self.config.name, remedy });
-        Some(Waiting::new(SubjectKind::Cluster.named("cluster time"), why, since))
-    }
-
-    /// Nodes whose clocks are wrong, for the status.
-    pub(crate) fn clocks_waiting(&self) -> Vec<Waiting> {
-        let waiting = |session: &Session| {
-            let (ClockError { off, is_ahead }, since) = session.clock?;
-            let name = &self.store.node(session.node)?.facts.hostname;
-            let why = message!(NodeClockOff {
-                seconds: off.as_secs(),
-                side: if is_ahead { "ahead of" } else { "behind" },
-                manager: self.config.name
-            });
-            let since = self.time_before(self.now.mono.since(since));
-            Some(Waiting::new(SubjectKind::Node.named(name), why, since))
-        };
-        self.sessions.by_connection.values().filter_map(waiting).collect()
-    }
-
     /// Under which registration a node goes on: its own while it remembers it and our fences are ahead of what it has
     /// stored; a new one after a loss of its memory, and after a recovery that took this cluster back in time.
-    fn incarnation(&self, node: &Node, hello: &Hello) -> Incarnation {
+    fn next_incarnation(&self, raft: &Raft, node: &Node, hello: &Hello) -> Incarnation {
         let stored = node.incarnation;
         let next = |incarnation: Incarnation| Incarnation(incarnation.0.saturating_add(1));
         let own = match hello.incarnation {
             Some(held) if held >= stored && held.0 > 0 => held,
             Some(_) | None => next(stored),
         };
-        let cluster = self.config.cluster;
+        let cluster = raft.config().cluster;
         let behind = hello.fence.filter(|fence| {
             // A VM snapshot with memory repeats a term together with its session numbers.
             let next_session = self.lead.as_ref().map_or(0, |lead| lead.session) + 1;
             fence.cluster == cluster
-                && (fence.incarnation, fence.term, fence.session) >= (own, self.node.term(), next_session)
+                && (fence.incarnation, fence.term, fence.session) >= (own, raft.node().term(), next_session)
         });
         match behind {
             Some(fence) => next(fence.incarnation),
-            None if own == stored && self.has_forgotten_tasks(node, hello) => next(own),
+            None if own == stored && has_forgotten_tasks(raft.store(), node, hello) => next(own),
             None => own,
         }
     }
 
-    pub(crate) fn on_registered(&mut self, node: NodeId, outcome: Result<Answer, Rejection>) {
-        let current = self.store.node(node).map(|node| (node.state, node.incarnation));
+    pub(crate) fn on_registered(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        node: NodeId,
+        outcome: Result<Answer, Rejection>,
+    ) {
+        let current = raft.store().node(node).map(|node| (node.state, node.incarnation));
         // Its agent may be gone again, and without a lease it would be ready for ever.
         if let (Some((NodeState::Ready, _)), Some(lead)) = (current, &mut self.lead)
-            && lead.liveness.silence(node, self.now.mono).is_none()
+            && lead.liveness.silence(node, raft.now().mono).is_none()
         {
-            lead.liveness.beat(&self.store, node, self.now.mono);
+            lead.liveness.beat(raft.store(), node, raft.now().mono);
         }
         let Some((connection, session)) = self.sessions.of_node(node) else { return };
         session.again = false;
@@ -553,188 +561,230 @@ impl Manager {
         let wanted = *wanted;
         if current == Some((NodeState::Ready, wanted)) {
             if let State::Registering(hello, _) = std::mem::replace(&mut session.state, State::Opening) {
-                self.welcome(connection, &hello, wanted);
+                self.welcome(raft, effects, connection, &hello, wanted);
             }
             return;
         }
         match outcome {
-            Err(Rejection::Missing { .. }) => self.reject(connection, "the node was removed".into()),
-            Ok(_) | Err(_) => self.drop_session(connection, "the registration was overtaken; connect again"),
+            Err(Rejection::Missing { .. }) => {
+                self.reject(raft, effects, pki, connection, "the node was removed".into())
+            }
+            Ok(_) | Err(_) => self.drop_session(
+                raft,
+                effects,
+                pki,
+                connection,
+                "the registration was overtaken; connect again",
+            ),
         }
     }
 
     /// A connected node that the state has as down: recorded as up once more.
-    pub(crate) fn register_again(&mut self, node: NodeId) {
+    pub(crate) fn register_again(&mut self, effects: &mut Effects, node: NodeId) {
         let Some((_, session)) = self.sessions.of_node(node) else { return };
         let State::Open(open) = &session.state else { return };
         if std::mem::replace(&mut session.again, true) {
             return;
         }
         let (incarnation, facts) = (open.fence.incarnation, session.last_facts.clone());
-        self.propose_own(Command::NodeUp { id: node, incarnation, facts }, Purpose::Register { node });
+        effects.propose_own(Command::NodeUp { id: node, incarnation, facts }, Purpose::Register { node });
     }
 
-    fn welcome(&mut self, connection: u64, hello: &Hello, incarnation: Incarnation) {
-        let now = self.now.mono;
-        let managers = self.managers();
+    fn welcome(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        connection: u64,
+        hello: &Hello,
+        incarnation: Incarnation,
+    ) {
+        let store = raft.store();
+        let now = raft.now().mono;
+        let managers = store.manager_addresses();
         let Some(node) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
             return;
         };
-        let heartbeat = self.heartbeat(node);
+        let heartbeat = self.heartbeat_for(raft, node);
         let Some(lead) = &mut self.lead else { return };
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         lead.session += 1;
-        lead.liveness.beat(&self.store, node, now);
+        lead.liveness.beat(store, node, now);
         lead.dirty.mark_node(node);
         let fence = Fence {
-            cluster: self.config.cluster,
+            cluster: raft.config().cluster,
             incarnation,
-            term: lead.term,
+            term: raft.lead_term(),
             session: lead.session,
             sequence: 0,
         };
         session.known.extend(hello.reports.iter().map(|report| report.task));
         // What the agent said in its last session may still be on its way into the log: what it says now comes after it, and
         // is compared with what is known then.
-        session.observing =
-            self.proposals.any(|purpose| matches!(purpose, Purpose::Observe { node: of } if *of == node));
+        session.observing = effects
+            .proposals()
+            .any(|purpose| matches!(purpose, Purpose::Observe { node: of } if *of == node));
         session.recording =
-            self.proposals.any(|purpose| matches!(purpose, Purpose::Facts { node: of } if *of == node));
+            effects.proposals().any(|purpose| matches!(purpose, Purpose::Facts { node: of } if *of == node));
         session.facts = session.recording.then(|| hello.facts.clone());
         session.state = State::Open(Box::new(Open {
             fence,
             sent: Sent::default(),
             offered: Some(hello.hash),
             whole: true,
-            routes: routes::Sent::default(),
+
             checkpoint: checkpoint::Sent::default(),
             heartbeat,
         }));
-        lead.routes.greet(node);
+        effects.signal(Signal::SessionOpened { connection, node, fence });
         let message = ManagerMessage::Welcome { protocol: PROTOCOL, fence, heartbeat, managers };
-        self.act(Action::SendAgent { connection, message });
-        self.tell_agent_of_authority(connection, hello.is_from_before);
-        self.take_reports(connection, hello.reports.clone());
-        self.note_heard(connection);
+        effects.act(Action::SendAgent { connection, message });
+        self.tell_agent_of_authority(store, effects, connection, hello.is_from_before);
+        self.take_reports(raft, effects, connection, hello.reports.clone());
+        self.note_heard(effects, connection);
     }
 
     /// The time between two beats for a node that is welcomed now.
-    fn heartbeat(&self, node: NodeId) -> Duration {
-        let (usual, sessions) = (self.usual_heartbeat(node), to_u32(self.sessions.len()));
+    fn heartbeat_for(&self, raft: &Raft, node: NodeId) -> Duration {
+        let (usual, sessions) = (usual_heartbeat(raft, node), to_u32(self.sessions.len()));
         if sessions <= MANY_SESSIONS {
             return usual;
         }
-        usual.max(self.longest_heartbeat(node).min(HEARTBEAT_PER_SESSION * sessions))
-    }
-
-    fn usual_heartbeat(&self, node: NodeId) -> Duration {
-        self.config.knobs.agent_heartbeat.min(self.patience_with(node) / LEAST_BEATS)
-    }
-
-    fn patience_with(&self, node: NodeId) -> Duration {
-        self.store.patience(self.store.node(node).map(|node| node.spec.class).unwrap_or_default())
-    }
-
-    /// Zero where a container has a lease: its node has to notice soon that a leader is silent.
-    fn longest_heartbeat(&self, id: NodeId) -> Duration {
-        let store = &self.store;
-        let mut templates = store
-            .tasks_on_node(id)
-            .filter_map(|task| store.service(task.service)?.template_of(task.template));
-        match templates.any(|template| template.container.lease.is_some()) {
-            true => Duration::ZERO,
-            false => self.patience_with(id) / BEATS_WITHIN_PATIENCE,
-        }
+        usual.max(longest_heartbeat(raft.store(), node).min(HEARTBEAT_PER_SESSION * sessions))
     }
 
     /// Told to all when a manager came, went or moved.
-    pub(crate) fn tell_managers(&mut self) {
+    pub(crate) fn tell_managers(&mut self, store: &Store, effects: &mut Effects) {
         if !std::mem::take(&mut self.sessions.managers_changed) {
             return;
         }
-        let managers = self.managers();
+        let managers = store.manager_addresses();
         let open = |(connection, session): (&u64, &Session)| {
             matches!(session.state, State::Open(_)).then_some(*connection)
         };
         let connections: Vec<u64> = self.sessions.by_connection.iter().filter_map(open).collect();
         for connection in connections {
             let message = ManagerMessage::Managers(managers.clone());
-            self.act(Action::SendAgent { connection, message });
+            effects.act(Action::SendAgent { connection, message });
         }
     }
 
-    fn redirect(&mut self, connection: u64) {
-        let leader = self.node.leader().filter(|leader| *leader != self.config.member);
-        let leader = leader.and_then(|id| self.store.member(id));
+    fn redirect(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, connection: u64) {
+        let leader = raft.node().leader().filter(|leader| *leader != raft.config().member);
+        let leader = leader.and_then(|id| raft.store().member(id));
         let leader = leader.map(|member| ManagerAddress { id: member.id, address: member.address.clone() });
-        let message = ManagerMessage::Redirect { leader, managers: self.managers() };
-        self.act(Action::SendAgent { connection, message });
-        self.drop_session(connection, "this manager does not lead");
+        let message = ManagerMessage::Redirect { leader, managers: raft.store().manager_addresses() };
+        effects.act(Action::SendAgent { connection, message });
+        self.drop_session(raft, effects, pki, connection, "this manager does not lead");
     }
 
-    fn reject(&mut self, connection: u64, message: String) {
+    fn reject(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, connection: u64, message: String) {
         let message = ManagerMessage::Refused { message, again: None };
-        self.act(Action::SendAgent { connection, message });
-        self.drop_session(connection, "refused");
+        effects.act(Action::SendAgent { connection, message });
+        self.drop_session(raft, effects, pki, connection, "refused");
     }
 
     /// This member does not lead: those that waited for it to begin go elsewhere.
-    pub(crate) fn redirect_waiting(&mut self) {
+    pub(crate) fn redirect_waiting(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
         let greeted = |(connection, session): (&u64, &Session)| {
             (!matches!(session.state, State::Opening)).then_some(*connection)
         };
         let connections: Vec<u64> = self.sessions.by_connection.iter().filter_map(greeted).collect();
         for connection in connections {
-            self.redirect(connection);
+            self.redirect(raft, effects, pki, connection);
         }
     }
 
     /// The lead ended: every agent is sent to the next one.
-    pub(crate) fn end_sessions(&mut self) {
+    pub(crate) fn end_sessions(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
         self.sessions.rivals.clear();
         let connections: Vec<u64> = self.sessions.by_connection.keys().copied().collect();
         for connection in connections {
-            self.redirect(connection);
+            self.redirect(raft, effects, pki, connection);
         }
     }
 
-    pub(crate) fn on_node_removed(&mut self, node: NodeId) {
+    pub(crate) fn on_node_removed(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, node: NodeId) {
         self.sessions.registrations.remove(&node);
         if let Some((connection, _)) = self.sessions.of_node(node) {
-            self.reject(connection, "the node was removed from the cluster".into());
+            self.reject(raft, effects, pki, connection, "the node was removed from the cluster".into());
         }
-        self.act(Action::Revoked(vec![Identity::Node(node)]));
+        effects.act(Action::Revoked(vec![Identity::Node(node)]));
     }
 
-    pub(crate) fn close_silent(&mut self, node: NodeId, message: &str) {
+    pub(crate) fn close_silent(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        node: NodeId,
+        message: &str,
+    ) {
         if let Some((connection, _)) = self.sessions.of_node(node) {
-            self.drop_session(connection, message);
+            self.drop_session(raft, effects, pki, connection, message);
         }
     }
 
-    pub(crate) fn expire_sessions(&mut self) {
+    pub(crate) fn expire_sessions(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
         while let Some((_, connection)) =
-            self.sessions.silent_until.first().copied().filter(|(at, _)| *at <= self.now.mono)
+            self.sessions.silent_until.first().copied().filter(|(at, _)| *at <= raft.now().mono)
         {
-            self.drop_session(connection, "no hello");
+            self.drop_session(raft, effects, pki, connection, "no hello");
         }
-        let late = |(node, rival): (&NodeId, &Rival)| (rival.until <= self.now.mono).then_some(*node);
+        let late = |(node, rival): (&NodeId, &Rival)| (rival.until <= raft.now().mono).then_some(*node);
         let nodes: Vec<NodeId> = self.sessions.rivals.iter().filter_map(late).collect();
         for node in nodes {
             match self.sessions.by_node.get(&node) {
-                Some(older) => self.drop_session(*older, "its agent does not answer, and has connected anew"),
-                None => self.admit_rival(node),
+                Some(older) => self.drop_session(
+                    raft,
+                    effects,
+                    pki,
+                    *older,
+                    "its agent does not answer, and has connected anew",
+                ),
+                None => self.admit_rival(raft, effects, pki, node),
             }
         }
     }
 
     /// Ends a connection from our side: no `AgentClosed` is needed.
-    pub(crate) fn drop_session(&mut self, connection: u64, reason: &str) {
-        self.on_agent_closed(connection);
-        self.close_agent(connection, reason);
+    pub(crate) fn drop_session(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        pki: &Pki,
+        connection: u64,
+        reason: &str,
+    ) {
+        self.on_agent_closed(raft, effects, pki, connection);
+        close_agent(effects, connection, reason);
     }
 
-    fn close_agent(&mut self, connection: u64, reason: &str) {
-        self.act(Action::CloseAgent { connection, reason: reason.to_owned() });
+    /// Tells all agents about a new CA bundle.
+    pub(crate) fn tell_agents_of_authority(&self, store: &Store, effects: &mut Effects) {
+        for connection in self.sessions.by_connection.keys() {
+            self.tell_agent_of_authority(store, effects, *connection, false);
+        }
     }
+}
+
+fn usual_heartbeat(raft: &Raft, node: NodeId) -> Duration {
+    raft.config().knobs.agent_heartbeat.min(patience_with(raft.store(), node) / LEAST_BEATS)
+}
+
+fn patience_with(store: &Store, node: NodeId) -> Duration {
+    store.patience(store.node(node).map(|node| node.spec.class).unwrap_or_default())
+}
+
+/// Zero where a container has a lease: its node has to notice soon that a leader is silent.
+fn longest_heartbeat(store: &Store, id: NodeId) -> Duration {
+    let mut templates =
+        store.tasks_on_node(id).filter_map(|task| store.service(task.service)?.template_of(task.template));
+    match templates.any(|template| template.container.lease.is_some()) {
+        true => Duration::ZERO,
+        false => patience_with(store, id) / BEATS_WITHIN_PATIENCE,
+    }
+}
+
+fn close_agent(effects: &mut Effects, connection: u64, reason: &str) {
+    effects.act(Action::CloseAgent { connection, reason: reason.to_owned() });
 }

@@ -18,8 +18,9 @@ use model::{
     service::{ImagePin, Service, ServiceSpec},
     signature::{FoundSignature, ImageSignature},
 };
+use store::Store;
 
-use crate::Manager;
+use crate::{images::Images, raft::Raft};
 
 /// What a registry said of an image's signatures: its digest with them, or why it said nothing.
 pub(crate) type Finding = Result<(String, Vec<FoundSignature>), String>;
@@ -31,20 +32,24 @@ struct Proof {
     signatures: Vec<ImageSignature>,
 }
 
-impl Manager {
+impl Images {
     /// The image whose signatures have to be read before a request can be judged.
-    pub(crate) fn unsigned_image(&self, request: &Request) -> Option<String> {
-        let (spec, old) = self.declares(request)?;
-        let policies = self.store.policies();
-        let signers = self.signers(old, &spec);
+    pub(crate) fn unsigned_image(&self, raft: &Raft, request: &Request) -> Option<String> {
+        let (spec, old) = self.declared_by(raft, request)?;
+        let policies = raft.store().policies();
+        let signers = required_signers(raft.store(), old, &spec);
         let Proof { image, signatures } = present(&spec, old, policies);
         let asked = !is_signed(&image, &signatures, &signers) && ImageName::parse(&image).is_some();
         asked.then_some(image)
     }
 
     /// What a request declares, as policies know it, in place of what.
-    fn declares(&self, request: &Request) -> Option<(Arc<ServiceSpec>, Option<&Service>)> {
-        let stored = |reference: &str| self.store.resolve_service(reference).ok();
+    fn declared_by<'s>(
+        &'s self,
+        raft: &'s Raft,
+        request: &Request,
+    ) -> Option<(Arc<ServiceSpec>, Option<&'s Service>)> {
+        let stored = |reference: &str| raft.store().resolve_service(reference).ok();
         Some(match request {
             Request::CreateService(spec) => (spec.clone(), None),
             Request::UpdateService { service, spec, .. } => (spec.clone(), stored(service)),
@@ -56,13 +61,13 @@ impl Manager {
                 spec.template.force = spec
                     .template
                     .force
-                    .wrapping_add(u64::from(again && self.is_moved(old, image) == Ok(true)));
+                    .wrapping_add(u64::from(again && self.is_moved(raft, old, image) == Ok(true)));
                 spec.template.container.image.clone_from(image);
                 (Arc::new(spec), Some(old))
             }
             Request::SetCron(spec) if !spec.suspended => (known_as(&spec.job, &spec.name), None),
             Request::SuspendCron { name, suspended: false } => {
-                (known_as(&self.store.cron_by_name(name)?.spec.job, name), None)
+                (known_as(&raft.store().cron_by_name(name)?.spec.job, name), None)
             }
             _ => return None,
         })
@@ -70,13 +75,14 @@ impl Manager {
 
     /// A declaration with the signatures that its policies ask for, as far as they are known, and its image by the digest that was
     /// signed. `name`: that by which policies know it.
-    pub(crate) fn signed(
+    pub(crate) fn with_signatures(
         &self,
+        raft: &Raft,
         spec: Arc<ServiceSpec>,
         name: &str,
         old: Option<&Service>,
     ) -> Arc<ServiceSpec> {
-        let Proof { image, signatures } = self.proof(&known_as(&spec, name), old);
+        let Proof { image, signatures } = self.signature_proof(raft, &known_as(&spec, name), old);
         let container = &spec.template.container;
         if container.image == image && container.signatures == signatures {
             return spec;
@@ -87,12 +93,12 @@ impl Manager {
         Arc::new(spec)
     }
 
-    fn proof(&self, spec: &ServiceSpec, old: Option<&Service>) -> Proof {
-        let policies = self.store.policies();
-        let signers = self.signers(old, spec);
+    fn signature_proof(&self, raft: &Raft, spec: &ServiceSpec, old: Option<&Service>) -> Proof {
+        let policies = raft.store().policies();
+        let signers = required_signers(raft.store(), old, spec);
         let mut proof = present(spec, old, policies);
         if !is_signed(&proof.image, &proof.signatures, &signers)
-            && let Some(Ok((digest, found))) = self.finding(&proof.image)
+            && let Some(Ok((digest, found))) = self.finding(raft, &proof.image)
         {
             if ImageName::parse(&proof.image).is_some_and(|name| !name.is_digest()) {
                 proof.image = format!("{}@{digest}", proof.image);
@@ -108,36 +114,19 @@ impl Manager {
     }
 
     /// What was found of an image, by the name that it was asked for.
-    fn finding(&self, image: &str) -> Option<&Finding> {
-        self.lead.as_ref()?.registries.finding(|asked| asked == image, self.now.mono)
+    fn finding<'s>(&'s self, raft: &'s Raft, image: &str) -> Option<&'s Finding> {
+        self.lead.as_ref()?.registries.finding(|asked| asked == image, raft.now().mono)
     }
 
     /// Says in a refusal why an image's signature is missing, which only the leader knows.
-    pub(crate) fn explain_signature(&self, command: &Command, refusal: &mut Refusal) {
+    pub(crate) fn explain_signature(&self, raft: &Raft, command: &Command, refusal: &mut Refusal) {
         if refusal.lacks_signature() {
-            refusal.explain_signature(&self.why_unsigned(command));
+            refusal.explain_signature(&self.why_unsigned(raft, command));
         }
     }
 
-    /// Whom the policies about a declaration want its image signed by.
-    fn asked_of(&self, command: &Command) -> Vec<&Require> {
-        let (spec, old) = match command {
-            Command::CreateService { spec, .. } => (spec.clone(), None),
-            Command::UpdateService { id, spec, .. } => (spec.clone(), self.store.service(*id)),
-            Command::SetCron { spec, .. } => (known_as(&spec.job, &spec.name), None),
-            _ => return Vec::new(),
-        };
-        self.signers(old, &spec)
-    }
-
-    /// The same of a declaration in place of a service, or else of the cron of its name.
-    fn signers(&self, old: Option<&Service>, spec: &ServiceSpec) -> Vec<&Require> {
-        let cron = self.store.cron_by_name(&spec.name).filter(|_| spec.job.is_some());
-        let old = old.map(|old| old.spec.clone()).or(cron.map(|cron| known_as(&cron.spec.job, &spec.name)));
-        signers(old.as_deref(), spec, self.store.policies())
-    }
-
-    fn why_unsigned(&self, command: &Command) -> String {
+    fn why_unsigned(&self, raft: &Raft, command: &Command) -> String {
+        let store = raft.store();
         let image = match command {
             Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => {
                 &spec.template.container.image
@@ -152,29 +141,47 @@ impl Manager {
             return "an engine's own image is of no registry, which could have one; name the image".into();
         };
         // Signatures take such a name for Docker Hub's, and nobody looks for it there.
-        if !tells_registry(image) && self.store.default_registry().host() != Some(HUB) {
+        if !tells_registry(image) && store.default_registry().host() != Some(HUB) {
             return "its name tells no registry, and signatures go by the full name: write it with its host"
                 .into();
         }
-        if self.store.registry_of(image).is_none() {
+        if store.registry_of(image).is_none() {
             let host = name.host;
             return format!(
                 "managers read signatures from registries that they know: orchctl registry set {host}"
             );
         }
-        let now = self.now.mono;
+        let now = raft.now().mono;
         let finding = self.lead.as_ref().and_then(|lead| {
             let exactly = lead.registries.finding(|asked| asked == image, now);
             exactly.or_else(|| lead.registries.finding(|asked| is_named(image, asked), now))
         });
         match finding {
-            Some(Ok((_, found))) => why_not(image, &self.asked_of(command), found),
+            Some(Ok((_, found))) => why_not(image, &asked_of(store, command), found),
             Some(Err(why)) => format!("registry {} did not say: {why}", name.host),
             None => {
                 format!("registry {} was not asked, because too much is asked at once; try again", name.host)
             }
         }
     }
+}
+
+/// Whom the policies about a declaration want its image signed by.
+fn asked_of<'s>(store: &'s Store, command: &Command) -> Vec<&'s Require> {
+    let (spec, old) = match command {
+        Command::CreateService { spec, .. } => (spec.clone(), None),
+        Command::UpdateService { id, spec, .. } => (spec.clone(), store.service(*id)),
+        Command::SetCron { spec, .. } => (known_as(&spec.job, &spec.name), None),
+        _ => return Vec::new(),
+    };
+    required_signers(store, old, &spec)
+}
+
+/// The same of a declaration in place of a service, or else of the cron of its name.
+fn required_signers<'s>(store: &'s Store, old: Option<&Service>, spec: &ServiceSpec) -> Vec<&'s Require> {
+    let cron = store.cron_by_name(&spec.name).filter(|_| spec.job.is_some());
+    let old = old.map(|old| old.spec.clone()).or(cron.map(|cron| known_as(&cron.spec.job, &spec.name)));
+    signers(old.as_deref(), spec, store.policies())
 }
 
 /// What is known of a declaration's image without asking: of the same image as before what went with it, and what its tag meant

@@ -9,7 +9,7 @@ use model::{
     status::SubjectKind,
 };
 
-use crate::{Action, Manager, SpaceState, records};
+use crate::{Action, SpaceState, effects::Effects, raft::Raft, records};
 
 /// Bytes of a state that is written in a few milliseconds.
 const SMALL: u64 = 1 << 20;
@@ -41,11 +41,11 @@ impl Snapshots {
     }
 }
 
-impl Manager {
-    pub(crate) fn on_space(&mut self, space: SpaceState) {
+impl Raft {
+    pub(crate) fn on_space(&mut self, effects: &mut Effects, space: SpaceState) {
         if space > self.space {
             self.snapshots.asked = true;
-            self.warn(format!(
+            effects.warn(format!(
                 "the disk of the log has little room left ({space:?}): clients' changes are refused"
             ));
         }
@@ -53,7 +53,7 @@ impl Manager {
         self.disks.space(space, self.now.mono);
     }
 
-    pub(crate) fn take_due_snapshot(&mut self) {
+    pub(crate) fn take_due_snapshot(&mut self, effects: &mut Effects) {
         self.snapshots.asked |= self.node.take_snapshot_wanted();
         let knobs = &self.config.knobs;
         let Snapshots { entries, bytes, size, asked, .. } = self.snapshots;
@@ -72,14 +72,14 @@ impl Manager {
         let meta = SnapshotMeta { index, term, membership: self.node.membership().clone() };
         let conf = records::blob(&meta, Bytes::new()).conf;
         self.snapshots = Snapshots { encoding: Some(meta), size, ..Snapshots::default() };
-        self.act(Action::EncodeSnapshot { index, term, conf, state: Box::new(self.store.clone()) });
+        effects.act(Action::EncodeSnapshot { index, term, conf, state: Box::new(self.store.clone()) });
     }
 
-    pub(crate) fn on_snapshot_encoded(&mut self, index: u64, bytes: Bytes) {
+    pub(crate) fn on_snapshot_encoded(&mut self, effects: &mut Effects, index: u64, bytes: Bytes) {
         let Some(meta) = self.snapshots.encoding.take_if(|meta| meta.index == index) else { return };
         self.snapshots.size = bytes.len() as u64;
         if let Some(write) = self.node.snapshot_taken(meta, bytes) {
-            self.persist(records::persist(&write));
+            self.persist(effects, records::persist(&write));
         }
     }
 
@@ -94,7 +94,7 @@ impl Manager {
 
     /// # Errors
     /// It would add to a state that is full.
-    pub(crate) fn has_room_in_state(&self, request: &Request) -> Result<(), ApiError> {
+    pub(crate) fn check_state_size(&self, request: &Request) -> Result<(), ApiError> {
         let adds = matches!(
             request,
             Request::CreateService(_)

@@ -11,7 +11,7 @@ use model::{
     traffic::{Counts, ServiceCounts, ServiceTraffic, Span, Traffic},
 };
 
-use crate::Manager;
+use crate::{raft::Raft, routing::Routing};
 
 /// Services that are counted: with a full day of each that is 80 MB. Further ones have no curves.
 const MAX_SERVICES: usize = 2_000;
@@ -86,17 +86,17 @@ fn drawn(service: String, steps: &Steps, step: u64, (from, until): (u64, u64)) -
     drawn
 }
 
-impl Manager {
-    pub(crate) fn on_counted(&mut self, span: Duration, services: Vec<ServiceCounts>) {
-        let now = self.cluster_time().0;
+impl Routing {
+    pub(crate) fn on_counted(&mut self, raft: &Raft, span: Duration, services: Vec<ServiceCounts>) {
+        let now = raft.cluster_time().0;
         // Counts of 32 bits are multiplied by it.
         let span = u64::try_from(span.as_micros()).unwrap_or(u64::MAX).clamp(1, u64::from(u32::MAX));
         let Some(lead) = &mut self.lead else { return };
         let all = &mut lead.traffic.services;
-        all.retain(|service, _| self.store.service(*service).is_some());
+        all.retain(|service, _| raft.store().service(*service).is_some());
         for ServiceCounts { service, counts } in services {
             let has_room = all.len() < MAX_SERVICES || all.contains_key(&service);
-            if has_room && self.store.service(service).is_some() {
+            if has_room && raft.store().service(service).is_some() {
                 all.entry(service).or_default().add(now, span, counts);
             }
         }
@@ -104,20 +104,25 @@ impl Manager {
 
     /// # Errors
     /// There is no such service.
-    pub(crate) fn traffic(&self, of: Option<&str>, span: Span) -> Result<Box<Traffic>, ApiError> {
-        let only = of.map(|reference| self.store.resolve_service(reference)).transpose()?;
+    pub(crate) fn traffic_view(
+        &self,
+        raft: &Raft,
+        of: Option<&str>,
+        span: Span,
+    ) -> Result<Box<Traffic>, ApiError> {
+        let only = of.map(|reference| raft.store().resolve_service(reference)).transpose()?;
         let (step, back) = match (span, only) {
             (Span::Hour, Some(_)) => (FINE, HOUR),
             (Span::Hour, None) => (MINUTE, HOUR),
             (Span::Day, _) => (COARSE, DAY),
         };
         // A minute may begin anywhere: it is made of finer steps.
-        let told = self.cluster_time().0.saturating_sub(LATE);
+        let told = raft.cluster_time().0.saturating_sub(LATE);
         let until = told - told % if span == Span::Day { COARSE } else { FINE };
         let Some(lead) = &self.lead else { return Ok(Box::default()) };
         let range = (until.saturating_sub(back), until);
         let of_service = |(id, curve): (&ServiceId, &Curve)| {
-            let service = self.store.service(*id).filter(|_| only.is_none_or(|only| only.id == *id))?;
+            let service = raft.store().service(*id).filter(|_| only.is_none_or(|only| only.id == *id))?;
             let steps = if span == Span::Day { &curve.day } else { &curve.hour };
             Some(drawn(service.spec.name.clone(), steps, step, range))
         };

@@ -14,15 +14,16 @@ use model::{
     identity::{Identity, JoinRole},
     message,
     request::{ApiError, ErrorCode, JoinRequest, Request},
-    version::{self, OLDEST_SUPPORTED},
+    version,
+    version::OLDEST_SUPPORTED,
     volume::DataTask,
 };
 
-use crate::{Manager, query::Ask};
+use crate::{ask::Ask, effects::Effects, raft::Raft};
 
-impl Manager {
+impl Raft {
     /// Whether no manager has reported another version than this one's.
-    pub fn runs_one_version(&self) -> bool {
+    pub(crate) fn runs_one_version(&self) -> bool {
         self.store.members().next().is_some() && self.member_of_other_version().is_none()
     }
 
@@ -49,13 +50,13 @@ impl Manager {
 
     /// Stops this manager if its leader runs an unsupported release. A leader records its version
     /// in its first entry, so the record is current once an entry of its term has been applied.
-    pub(crate) fn halt_under_unsupported_leader(&mut self) {
+    pub(crate) fn halt_under_unsupported_leader(&self, effects: &mut Effects) {
         let leader =
             self.node.leader().filter(|id| *id != self.config.member && self.entry_term == self.node.term());
         let leader = leader.and_then(|id| self.store.member(id));
         if let Some(leader) = leader.filter(|leader| version::is_unsupported(&leader.version)) {
             let own = &self.config.version;
-            self.halt(format!(
+            effects.halt(format!(
                 "manager {} leads with version {}, which cannot run beside {own}. Upgrade all managers to \
                  {OLDEST_SUPPORTED} first, or stop all managers and start them as {own}",
                 leader.name, leader.version

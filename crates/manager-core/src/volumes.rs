@@ -1,71 +1,50 @@
-//! Whose a volume is gets noted before the declaration that brings it: a volume outlives its service, and stays its team's.
+//! Work on the data of named volumes: backups, restores, moves and failovers.
 
-use std::borrow::Cow;
+use control::Fetch;
+use model::{status::Message, time::Instant};
 
-use model::{
-    cluster::{Object, ObjectKind},
-    command::Command,
-    id::Generation,
-    node::Node,
-    service::{Service, ServiceSpec},
-    share::{Resource, ResourceKind},
-    volume::{MAX_VOLUMES, VolumeSpec},
-};
+use crate::{volume_moves::VolumeMoves, volume_plans::VolumePlans};
 
-use crate::{Manager, proposal::Purpose};
+#[derive(Default)]
+pub(crate) struct Volumes {
+    pub(crate) lead: Option<Lead>,
+}
 
-/// Room for volumes whose declarations are on their way into the log together.
-const SPARE: usize = 256;
+/// State that only a leader has.
+#[derive(Default)]
+pub(crate) struct Lead {
+    pub(crate) volume_plans: VolumePlans,
+    pub(crate) volume_moves: VolumeMoves,
+}
 
-impl Manager {
-    pub(crate) fn note_owners(&mut self, command: &Command) {
-        let of_cron = |spec: &model::cron::CronSpec| {
-            Cow::Owned(ServiceSpec { name: spec.name.clone(), ..(*spec.job).clone() })
-        };
-        let declared = |service: &Service| Cow::Owned((*service.spec).clone());
-        let spec = match command {
-            Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => {
-                Some(Cow::Borrowed(&**spec))
-            }
-            Command::SetCron { spec, .. } => Some(of_cron(spec)),
-            Command::RemoveService { id } => self.store.service(*id).map(declared),
-            Command::RemoveCron { id } => self.store.cron(*id).map(|cron| of_cron(&cron.spec)),
-            _ => None,
-        };
-        let Some(spec) = spec else { return };
-        let new = self.store.new_volumes(&spec);
-        for name in self.surplus_volumes(&spec, new.len()) {
-            let purpose = Purpose::Forget(Resource::new(ResourceKind::Volume, &name));
-            self.propose_own(Command::delete(ObjectKind::Volume, name), purpose);
-        }
-        for volume in new {
-            // Somebody's declaration of it may be on its way.
-            let (object, expected) = (Object::Volume(volume.into()), Some(Generation(0)));
-            self.propose_own(Command::Put { object, expected }, Purpose::Nobody);
+impl Volumes {
+    pub(crate) fn begin_lead(&mut self) {
+        self.lead = Some(Lead::default());
+    }
+
+    pub(crate) fn end_lead(&mut self) {
+        self.lead = None;
+    }
+
+    pub(crate) fn leader_deadline(&self) -> Option<Instant> {
+        let lead = self.lead.as_ref()?;
+        lead.volume_plans.next_deadline().into_iter().chain(lead.volume_moves.next_deadline()).min()
+    }
+
+    /// The images that moves wait for on their target nodes.
+    pub(crate) fn open_fetches(&self) -> impl Iterator<Item = Fetch> {
+        self.lead.iter().flat_map(|lead| lead.volume_moves.fetches())
+    }
+
+    pub(crate) fn on_fetched(&mut self, fetch: &Fetch, outcome: &Result<(), Message>, now: Instant) {
+        if let Some(lead) = &mut self.lead {
+            lead.volume_moves.fetched(fetch, outcome, now);
         }
     }
 
-    /// Those to forget so that there is room for `more` volumes of a declaration. Each review stack
-    /// leaves some of which there is neither data nor a snapshot.
-    fn surplus_volumes(&self, spec: &ServiceSpec, more: usize) -> Vec<String> {
-        let Some(cluster) = self.store.cluster().filter(|_| more > 0) else { return Vec::new() };
-        let may_hide_some = |node: &Node| !node.facts.lists_all_volumes();
-        if self.store.nodes().any(may_hide_some) {
-            return Vec::new();
+    pub(crate) fn on_fetch_delayed(&mut self, fetch: &Fetch, why: &str) {
+        if let Some(lead) = &mut self.lead {
+            lead.volume_moves.fetch_delayed(fetch, why);
         }
-        let is_unused = |volume: &&VolumeSpec| {
-            (volume.backup.is_none() && !volume.may_have_snapshots())
-                && !spec.template.container.has_volume(&volume.name)
-                && self.store.may_forget_volume(&volume.name).is_ok()
-        };
-        let surplus = (cluster.volumes.len() + more).saturating_sub(MAX_VOLUMES - SPARE);
-        if surplus == 0 {
-            return Vec::new();
-        }
-        let mut unused: Vec<_> =
-            cluster.volumes.iter().map(|volume| &volume.spec).filter(is_unused).collect();
-        // The record of a loss goes with the volume's name, so those names go last.
-        unused.sort_by_key(|volume| cluster.volume_copies.contains_key(&volume.name));
-        unused.into_iter().take(surplus).map(|volume| volume.name.clone()).collect()
     }
 }

@@ -10,7 +10,10 @@ use model::{
     time::Instant,
 };
 
-use crate::{Action, Manager, hidden::shown_to, manager::ByHandle, views::to_u32};
+use crate::{
+    Action, api::Api, deployer::events_for, effects::Effects, hidden::shown_to, lookup::to_u32, raft::Raft,
+    requests::ByHandle,
+};
 
 /// Events of one reply: about a chunk of 64 KiB.
 const MAX_EVENTS: usize = 256;
@@ -54,9 +57,11 @@ impl Watchers {
     }
 }
 
-impl Manager {
+impl Api {
     pub(crate) fn begin_watch(
         &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
         handle: u64,
         (after, until): (Option<Revision>, Option<u64>),
         identity: Identity,
@@ -64,71 +69,71 @@ impl Manager {
     ) {
         if self.watchers.open.len() >= MAX_WATCHES {
             let message = message!(TooManyWatches { max: MAX_WATCHES });
-            return self.reply(handle, Err(ApiError::new(ErrorCode::Exhausted, message)));
+            return effects.reply(handle, Err(ApiError::new(ErrorCode::Exhausted, message)));
         }
-        self.queries.lift_deadline(handle);
-        let after = after.unwrap_or_else(|| self.store.revision());
-        let only = self.events_for(&identity);
+        effects.lift_deadline(handle);
+        let after = after.unwrap_or_else(|| raft.store().revision());
+        let only = events_for(raft.store(), &identity);
         self.watchers.open.insert(handle, Watch { identity, after, until, only, stale });
         self.watchers.fresh = true;
         // So that a client knows that from here on it misses nothing.
-        self.stream(handle, Response::Events(Vec::new()), stale);
+        send_stream(raft, effects, handle, Response::Events(Vec::new()), stale);
     }
 
     /// Sends every watch what is new. Free when nothing is.
-    pub(crate) fn serve_watchers(&mut self) {
-        self.end_watches_without_leader();
-        let newest = self.store.revision();
+    pub(crate) fn serve_watchers(&mut self, raft: &Raft, effects: &mut Effects) {
+        self.end_watches_without_leader(raft, effects);
+        let newest = raft.store().revision();
         let same = newest == self.watchers.served && !self.watchers.fresh;
-        let ends = self.watchers.ends.is_some_and(|index| index <= self.node.applied());
+        let ends = self.watchers.ends.is_some_and(|index| index <= raft.node().applied());
         if self.watchers.open.is_empty() || (same && !ends) {
             self.watchers.due = None;
             return;
         }
         let open = to_u32(self.watchers.open.len());
         let pause = if open < MANY_WATCHES { Duration::ZERO } else { PAUSE_PER_WATCH * open };
-        if *self.watchers.due.get_or_insert(self.now.mono + pause) > self.now.mono {
+        if *self.watchers.due.get_or_insert(raft.now().mono + pause) > raft.now().mono {
             return;
         }
         (self.watchers.served, self.watchers.fresh, self.watchers.due) = (newest, false, None);
         let handles: Vec<u64> = self.watchers.open.keys().copied().collect();
         for handle in handles {
-            self.serve_watch(handle);
-            self.end_watch(handle);
+            self.serve_watch(raft, effects, handle);
+            self.end_watch(raft, effects, handle);
         }
         self.watchers.ends = self.watchers.open.values().filter_map(|watch| watch.until).min();
     }
 
     /// Their clients would take silence for calm. They resume at another manager, by revision.
-    fn end_watches_without_leader(&mut self) {
-        if self.watchers.open.is_empty() || self.node.leader().is_some() {
+    fn end_watches_without_leader(&mut self, raft: &Raft, effects: &mut Effects) {
+        if self.watchers.open.is_empty() || raft.node().leader().is_some() {
             self.watchers.leaderless = None;
             return;
         }
-        if self.now.mono < *self.watchers.leaderless.get_or_insert(self.now.mono) + WITHOUT_LEADER {
+        if raft.now().mono < *self.watchers.leaderless.get_or_insert(raft.now().mono) + WITHOUT_LEADER {
             return;
         }
         let ended: Vec<u64> =
             self.watchers.open.iter().filter(|(_, watch)| !watch.stale).map(|(handle, _)| *handle).collect();
         for handle in ended {
-            self.end_stream(handle, self.refer());
+            self.end_stream(effects, handle, raft.refer());
         }
     }
 
     /// Ends a watch that has been told all that it asked for.
-    fn end_watch(&mut self, handle: u64) {
-        let applied = self.node.applied();
+    fn end_watch(&mut self, raft: &Raft, effects: &mut Effects, handle: u64) {
+        let applied = raft.node().applied();
         let ends = |watch: &Watch| watch.until.is_some_and(|until| until <= applied);
         if self.watchers.open.get(&handle).is_some_and(ends) {
             self.watchers.open.remove(&handle);
-            self.reply(handle, Ok(Reply { response: Response::EventsEnd, index: applied, stale: false }));
+            effects.reply(handle, Ok(Reply { response: Response::EventsEnd, index: applied, stale: false }));
         }
     }
 
-    fn serve_watch(&mut self, handle: u64) {
+    fn serve_watch(&mut self, raft: &Raft, effects: &mut Effects, handle: u64) {
         loop {
             let Some(watch) = self.watchers.open.get_mut(&handle) else { return };
-            let response = match self.store.events_after(Some(watch.after)) {
+            let response = match raft.store().events_after(Some(watch.after)) {
                 Ok(events) => {
                     let last = watch.until.unwrap_or(u64::MAX);
                     let wanted = events.take_while(|event| event.revision.index <= last);
@@ -141,7 +146,7 @@ impl Manager {
                     if shown.is_empty() {
                         continue;
                     }
-                    shown_to(&self.store, &watch.identity, Response::Events(shown))
+                    shown_to(raft.store(), &watch.identity, Response::Events(shown))
                 }
                 Err(resync) => {
                     watch.after = resync.at;
@@ -149,14 +154,14 @@ impl Manager {
                 }
             };
             let stale = watch.stale;
-            self.stream(handle, response, stale);
+            send_stream(raft, effects, handle, response, stale);
         }
     }
+}
 
-    pub(crate) fn stream(&mut self, handle: u64, response: Response, stale: bool) {
-        let reply = Reply { response, index: self.node.applied(), stale };
-        self.act(Action::Reply { handle, result: Ok(reply), more: true });
-    }
+pub(crate) fn send_stream(raft: &Raft, effects: &mut Effects, handle: u64, response: Response, stale: bool) {
+    let reply = Reply { response, index: raft.node().applied(), stale };
+    effects.act(Action::Reply { handle, result: Ok(reply), more: true });
 }
 
 /// Whether an event is about the service of that name.

@@ -13,13 +13,16 @@ use model::{
     identity::Identity,
     login::LoginMethod,
     network::Network,
-    node::{Node, NodeClass, Patience},
+    node::{Node, NodeClass, NodeState, Patience},
     registry::{DefaultRegistry, ImageName, Registry},
     release::ReleaseResult,
+    restore::PendingRestore,
     service::{Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
+    session::ManagerAddress,
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
     version::MinorVersion,
+    volume::Volume,
 };
 
 use crate::{Resync, Store};
@@ -49,6 +52,38 @@ impl Store {
     /// Whether it is a [copy](Cluster::rehearsal) beside the real cluster.
     pub fn is_rehearsal(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.rehearsal)
+    }
+
+    /// The restore that an admin has not confirmed yet.
+    pub fn pending_restore(&self) -> Option<PendingRestore> {
+        self.cluster()?.pending_restore
+    }
+
+    /// The record of a named volume.
+    pub fn volume(&self, name: &str) -> Option<&Volume> {
+        self.cluster()?.volumes.iter().find(|volume| volume.spec.name == name)
+    }
+
+    /// A node's host name; empty if the node was removed.
+    pub fn node_name(&self, id: NodeId) -> String {
+        self.node(id).map(|node| node.facts.hostname.clone()).unwrap_or_default()
+    }
+
+    /// Whether a node exists and is ready.
+    pub fn is_node_ready(&self, id: NodeId) -> bool {
+        self.node(id).is_some_and(|node| node.state == NodeState::Ready)
+    }
+
+    /// The manager with this name and address.
+    pub fn member_at(&self, name: &str, address: &str) -> Option<&Member> {
+        self.members().find(|member| member.name == name && member.address == address)
+    }
+
+    /// The addresses of all managers, as agents receive them.
+    pub fn manager_addresses(&self) -> Vec<ManagerAddress> {
+        self.members()
+            .map(|member| ManagerAddress { id: member.id, address: member.address.clone() })
+            .collect()
     }
 
     /// How long a node of this class may be silent before it is down.

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use https::Trust;
 use ldap3_proto::{LdapResultCode as Code, LdapSearchScope as Scope};
-use manager_core::{LoginAnswer, LoginRefusal, Proven, logins::WRONG};
+use manager_core::{LoginAnswer, LoginRefusal, Proven, WRONG};
 use model::login::{Directory, Dn, Password, People, Search};
 use rpc::tls::connect_to_any;
 use rustls_pki_types::ServerName;
