@@ -6,7 +6,7 @@
 //!
 //! Nothing here may change: a log must lead to the same state under every version.
 
-mod sentences;
+pub(crate) mod sentences;
 
 use serde::Deserialize;
 

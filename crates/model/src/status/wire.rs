@@ -14,7 +14,7 @@ use super::{
     reasons::Reason,
     value::Value,
 };
-use crate::legacy;
+use crate::legacy::sentences::translate;
 
 /// The fields that a message adds to an object. The state hash leaves them out: words may change
 /// between releases, and an earlier release drops the reasons.
@@ -88,7 +88,7 @@ macro_rules! forms {
             pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Message, D::Error> {
                 let Fields { text, reason, metadata, cause, notes } = Fields::deserialize(deserializer)?;
                 if reason.is_empty() && cause.is_empty() && notes.is_empty() {
-                    return Ok(legacy::translate(&text));
+                    return Ok(translate(&text));
                 }
                 let reason = Arc::new(Reason::from_parts(reason, metadata));
                 Ok(Message::of(Parts { text, reason, cause, notes }))
@@ -144,7 +144,7 @@ pub mod text {
     /// # Errors
     /// The value is not a string.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Message, D::Error> {
-        String::deserialize(deserializer).map(|text| legacy::translate(&text))
+        String::deserialize(deserializer).map(|text| translate(&text))
     }
 }
 
@@ -161,7 +161,7 @@ pub mod texts {
     /// # Errors
     /// The value is not a list of strings.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Message>, D::Error> {
-        Ok(Vec::<String>::deserialize(deserializer)?.iter().map(|text| legacy::translate(text)).collect())
+        Ok(Vec::<String>::deserialize(deserializer)?.iter().map(|text| translate(text)).collect())
     }
 }
 
@@ -172,7 +172,7 @@ pub mod texts {
 pub fn messages_or_texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Message>, D::Error> {
     let message = |value| match value {
         Value::Message(message) => Ok(message),
-        Value::Text(text) => Ok(legacy::translate(&text)),
+        Value::Text(text) => Ok(translate(&text)),
         _ => Err(serde::de::Error::custom("expected a message")),
     };
     Vec::<Value>::deserialize(deserializer)?.into_iter().map(message).collect()
@@ -207,7 +207,7 @@ pub mod problems {
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Message>, D::Error> {
         let Fields { problems, problem_reasons } = Fields::deserialize(deserializer)?;
         Ok(match problem_reasons.is_empty() {
-            true => problems.iter().map(|text| legacy::translate(text)).collect(),
+            true => problems.iter().map(|text| translate(text)).collect(),
             false => problem_reasons,
         })
     }
