@@ -23,9 +23,11 @@ use store::Store;
 
 use crate::{
     SpaceState,
-    ask::{Ask, Asked},
-    effects::Effects,
-    proposal::{Purpose, Refused},
+    effects::{
+        Effects,
+        ask::{Ask, Asked},
+        proposals::{Purpose, Refused},
+    },
     raft::Raft,
 };
 

@@ -8,6 +8,10 @@
 //! nothing moves. Committed entries are applied first, then the leader works on the resulting
 //! state, and its proposals go back to consensus. No step waits for a timer if it can run at once.
 
+pub(crate) mod entries;
+pub(crate) mod inputs;
+pub(crate) mod status;
+
 use std::time::Duration;
 
 use consensus::Role;
@@ -22,17 +26,14 @@ use crate::{
     api::{Api, Parts},
     audit::{Audit, begin_audit},
     auth::Auth,
-    effects::Effects,
+    effects::{Effects, proposals::Purpose},
     images::Images,
     members::Members,
     pki::Pki,
-    proposal::Purpose,
-    raft::Raft,
-    records::RecoverError,
+    raft::{Raft, records::RecoverError},
     routing::Routing,
     scheduler::Scheduler,
-    volume_plans::follow_loads,
-    volumes::Volumes,
+    volumes::{Volumes, backups::follow_loads},
 };
 
 /// A leader that is woken so much later than it asked for has stood still.

@@ -19,7 +19,7 @@ use model::{
 };
 use proto::codec::{Message as _, encode};
 
-use crate::{RecoverError, Recovered, records};
+use crate::{RecoverError, Recovered, raft::records};
 
 /// Terms are raised by so many: the lost majority may have held elections that the survivor did not see.
 pub(crate) const TERM_GAP: u64 = 1_000;

@@ -16,7 +16,12 @@ use model::{
 use planted::Rare;
 use store::{Change, Store};
 
-use crate::{SpaceState, agents::Agents, effects::Effects, proposal::Purpose, raft::Raft};
+use crate::{
+    SpaceState,
+    agents::Agents,
+    effects::{Effects, proposals::Purpose},
+    raft::Raft,
+};
 
 /// The pause after a batch that was rejected as a whole.
 const AFTER_REJECTION: Duration = Duration::from_millis(100);

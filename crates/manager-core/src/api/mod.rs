@@ -1,0 +1,73 @@
+//! Clients' requests: checks them, turns changes into commands, and answers reads and watches. This
+//! is the top layer, and may call all other parts.
+
+pub(crate) mod backup;
+pub(crate) mod changes;
+pub(crate) mod crons;
+pub(crate) mod exec;
+pub(crate) mod items;
+pub(crate) mod log_plans;
+pub(crate) mod log_search;
+pub(crate) mod networks;
+pub(crate) mod nodes;
+pub(crate) mod preview;
+pub(crate) mod reads;
+pub(crate) mod releases;
+pub(crate) mod requests;
+pub(crate) mod services;
+pub(crate) mod streams;
+pub(crate) mod watch;
+
+use model::time::Instant;
+
+use crate::{
+    agents::Agents,
+    api::{backup::Backups, requests::Queries, streams::OpenStreams, watch::Watchers},
+    audit::Audit,
+    auth::Auth,
+    effects::Effects,
+    images::Images,
+    members::Members,
+    pki::Pki,
+    raft::Raft,
+    routing::Routing,
+    volumes::Volumes,
+};
+
+#[derive(Default)]
+pub(crate) struct Api {
+    pub(crate) queries: Queries,
+    pub(crate) watchers: Watchers,
+    pub(crate) held: OpenStreams,
+    pub(crate) backups: Backups,
+}
+
+/// The parts that a request may need.
+pub(crate) struct Parts<'a> {
+    pub(crate) raft: &'a mut Raft,
+    pub(crate) effects: &'a mut Effects,
+    pub(crate) audit: &'a mut Audit,
+    pub(crate) pki: &'a mut Pki,
+    pub(crate) members: &'a mut Members,
+    pub(crate) auth: &'a mut Auth,
+    pub(crate) agents: &'a mut Agents,
+    pub(crate) images: &'a mut Images,
+    pub(crate) routing: &'a Routing,
+    pub(crate) volumes: &'a mut Volumes,
+}
+
+impl Api {
+    /// Has the rights of open streams checked again.
+    pub(crate) fn on_identities_changed(&mut self) {
+        self.held.identities_changed();
+    }
+
+    /// Whether this manager writes backups by a schedule.
+    pub(crate) fn has_backup_schedule(&self) -> bool {
+        self.backups.is_scheduled
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.held.next_deadline().into_iter().chain(self.watchers.due).min()
+    }
+}
