@@ -62,7 +62,7 @@ impl Source {
             let held = engine.hold_for_backup(name, directory).await.map_err(anyhow::Error::msg)?;
             anyhow::Ok(Self::InPlace { held, before: survey(directory).await? })
         };
-        prepared.await.map_err(|error| failure(name, &super::with_unit_hint(format!("{error:#}"))))
+        prepared.await.map_err(|error| failure(name, &super::stream::with_unit_hint(format!("{error:#}"))))
     }
 
     /// The directory to back up. It has the name of the volume's own.

@@ -26,10 +26,10 @@ use tokio::{
 };
 
 use super::{
-    Cut, ToClient,
     consistent::Source,
     repositories::Repositories,
     restic::{Listed, Restic},
+    stream::{Cut, ToClient},
     volume::{aside, is_free, sync},
 };
 use crate::engine::{Attached, Engine, Output, VerifierId, exchange};

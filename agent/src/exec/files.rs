@@ -6,7 +6,10 @@ use model::exec::{Frame, MAX_DATA};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Cut, FRAMES, FromClient, ToClient};
+use super::{
+    FRAMES,
+    stream::{Cut, FromClient, ToClient},
+};
 use crate::engine::Engine;
 
 /// Sends what lies at a path.

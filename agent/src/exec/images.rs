@@ -17,7 +17,7 @@ use rustix::fs::statvfs;
 use tokio::task::spawn_blocking;
 use tokio_util::io::ReaderStream;
 
-use super::{Cut, FromClient, ToClient};
+use super::stream::{Cut, FromClient, ToClient};
 use crate::{directory::Locked, engine::Engine};
 
 /// In the agent's directory.

@@ -14,13 +14,11 @@ mod ports;
 mod program;
 mod repositories;
 mod restic;
+pub(crate) mod stream;
 mod transfer;
 mod volume;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use agent_core::event::Event;
 pub use consistent::clean_up_backups;
@@ -37,12 +35,13 @@ use rpc::tls::{ClientTls, channel};
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::{
     sync::{Semaphore, mpsc},
-    time::{Instant, sleep_until, timeout},
+    time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
+use self::stream::{Cut, FromClient, Quiet, ToClient, next};
 use crate::{engine::Engine, ours::Ours};
 
 /// Commands at a time on this node; each is a process or more in somebody's container.
@@ -73,28 +72,6 @@ pub struct Wanted {
     pub container: Option<String>,
     /// What.
     pub exec: Box<Exec>,
-}
-
-/// Why a command ended before it did so itself.
-enum Cut {
-    /// Nobody is there who could hear why.
-    Gone,
-    Over(String),
-}
-
-impl From<String> for Cut {
-    fn from(why: String) -> Self {
-        Self::Over(why)
-    }
-}
-
-/// Adds the likely cause to an error about a file system that cannot be written.
-fn with_unit_hint(mut error: String) -> String {
-    if error.to_lowercase().contains("read-only file system") {
-        // Short, since the audit keeps 256 bytes.
-        error.push_str("; add it to ReadWritePaths= (`systemctl edit orch-agent`) and restart the agent");
-    }
-    error
 }
 
 impl Execs {
@@ -312,73 +289,10 @@ struct Bounds<'a> {
     life: Duration,
 }
 
-/// What the client sends.
-struct FromClient<'a> {
-    frames: &'a mut Streaming<ExecPull>,
-    quiet: &'a Quiet,
-}
-
-impl FromClient<'_> {
-    /// The next frame; `None` when the client has gone.
-    async fn next(&mut self) -> Option<Frame> {
-        let frame = next(self.frames).await;
-        self.quiet.no_more();
-        frame
-    }
-
-    /// Returns when the client has gone.
-    async fn gone(mut self) {
-        while self.next().await.is_some() {}
-    }
-}
-
-/// The way to the client.
-#[derive(Clone, Copy)]
-struct ToClient<'a> {
-    frames: &'a mpsc::Sender<Frame>,
-    quiet: &'a Quiet,
-}
-
-impl ToClient<'_> {
-    async fn send(&self, frame: Frame) -> Result<(), Cut> {
-        self.frames.send(frame).await.map_err(|_| Cut::Gone)?;
-        self.quiet.no_more();
-        Ok(())
-    }
-}
-
-async fn next(frames: &mut Streaming<ExecPull>) -> Option<Frame> {
-    Frame::from_bytes(&frames.message().await.ok()??.frame).ok()
-}
-
 fn hours(span: Duration) -> String {
     match span.as_secs() {
         seconds if seconds % 3600 == 0 && seconds > 0 => format!("{} h", seconds / 3600),
         seconds => format!("{seconds} s"),
-    }
-}
-
-/// When something was last read or written.
-struct Quiet(Mutex<Instant>);
-
-impl Quiet {
-    fn since_now() -> Self {
-        Self(Mutex::new(Instant::now()))
-    }
-
-    fn no_more(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-    }
-
-    /// Returns when nothing has happened for so long.
-    async fn for_long(&self, long: Duration) {
-        loop {
-            let until = *self.0.lock().unwrap_or_else(PoisonError::into_inner) + long;
-            if until <= Instant::now() {
-                return;
-            }
-            sleep_until(until).await;
-        }
     }
 }
 

@@ -20,7 +20,7 @@ use tokio_util::{
 };
 use yamux::{Config, Connection, Mode, Stream};
 
-use super::{Cut, FromClient, ToClient};
+use super::stream::{Cut, FromClient, ToClient};
 use crate::{engine::Engine, network::dial};
 
 /// A container on this machine takes a connection at once, or does not at all.

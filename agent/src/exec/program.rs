@@ -3,7 +3,7 @@
 use model::exec::{Frame, Program};
 use tokio::io::AsyncWriteExt as _;
 
-use super::{Cut, FromClient, ToClient};
+use super::stream::{Cut, FromClient, ToClient};
 use crate::engine::{Attached, Engine};
 
 /// Carries a program's input and output to its end; its exit code.

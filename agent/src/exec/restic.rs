@@ -526,7 +526,7 @@ impl Restic {
             };
             text = format!("{cause}{hint}");
         }
-        text = super::with_unit_hint(text);
+        text = super::stream::with_unit_hint(text);
         let from = text.len().saturating_sub(MAX_SAID);
         let from = (from..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or_default();
         format!("restic: {}", text[from..].replace('\n', "; "))

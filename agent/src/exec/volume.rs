@@ -105,7 +105,8 @@ pub async fn set_aside(engine: &Engine, name: &str) -> Result<(), String> {
 pub async fn put_in_place(engine: &Engine, files: &Path, name: &str) -> Result<(), String> {
     is_free(engine, name).await?;
     let place = engine.make_volume(name).await?;
-    let refused = |error| super::with_unit_hint(format!("volume {name} does not take the files: {error}"));
+    let refused =
+        |error| super::stream::with_unit_hint(format!("volume {name} does not take the files: {error}"));
     exchange(files, &place).map_err(refused)?;
     sync(&place).await
 }

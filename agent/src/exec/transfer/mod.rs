@@ -27,7 +27,10 @@ use model::{
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{Cut, FromClient, ToClient, volume};
+use super::{
+    stream::{Cut, FromClient, ToClient},
+    volume,
+};
 use crate::engine::Engine;
 
 /// One pass on the node that has the volume. In the `last` one nobody may use it.
@@ -118,7 +121,7 @@ async fn carry(
         () = inbound => return Err(Cut::Gone),
     }
     let done = working.await.map_err(|error| error.to_string())?;
-    Ok(done.map_err(|error| super::with_unit_hint(format!("{error:#}")))?)
+    Ok(done.map_err(|error| super::stream::with_unit_hint(format!("{error:#}")))?)
 }
 
 fn sockets() -> io::Result<(tokio::net::UnixStream, UnixStream)> {
