@@ -216,7 +216,7 @@ macro_rules! held {
 }
 
 macro_rules! define_kinds {
-    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+    ($($kind:ident: $($spec:ident)::+ $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
         /// The kinds of objects that have a name, are declared as a whole, listed and deleted. What
         /// has a life of its own (services, nodes, managers) has requests of its own.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -231,7 +231,7 @@ macro_rules! define_kinds {
         #[serde(rename_all = "kebab-case")]
         #[expect(missing_docs, reason = "as of ObjectKind")]
         pub enum Object {
-            $($kind(held!(crate::$module::$spec $(, $holder)?)),)*
+            $($kind(held!(crate::$($spec)::+ $(, $holder)?)),)*
         }
 
         impl ObjectKind {
@@ -255,12 +255,12 @@ macro_rules! define_kinds {
         impl Object {
             fn declaration(&self) -> (ObjectKind, &dyn Declaration) {
                 match self {
-                    $(Self::$kind(spec) => (ObjectKind::$kind, spec as &crate::$module::$spec),)*
+                    $(Self::$kind(spec) => (ObjectKind::$kind, spec as &crate::$($spec)::+),)*
                 }
             }
         }
 
-        $(impl OfKind for crate::$module::$spec {
+        $(impl OfKind for crate::$($spec)::+ {
             const KIND: ObjectKind = ObjectKind::$kind;
 
             fn to_object(&self) -> Object {

@@ -123,11 +123,11 @@ fn plain<Spec: JsonSchema>(all: &mut Schemas, path: &'static str) -> Kind {
 }
 
 macro_rules! add_plain_kinds {
-    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+    ($($kind:ident: $($spec:ident)::+ $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
         fn kinds(all: &mut Schemas) -> Vec<Kind> {
             let mut kinds = with_rows(all);
             $(if kinds.iter().all(|kind| kind.path != $many) {
-                kinds.push(plain::<model::$module::$spec>(all, $many));
+                kinds.push(plain::<model::$($spec)::+>(all, $many));
             })*
             kinds
         }

@@ -76,9 +76,9 @@ impl Schemas {
 }
 
 macro_rules! name_declarations {
-    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+    ($($kind:ident: $($spec:ident)::+ $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
         /// The schema of each kind's declaration.
-        const DECLARATIONS: &[(ObjectKind, &str)] = &[$((ObjectKind::$kind, stringify!($spec)),)*];
+        const DECLARATIONS: &[(ObjectKind, &str)] = &[$((ObjectKind::$kind, *[$(stringify!($spec)),+].last().unwrap()),)*];
     };
 }
 

@@ -178,10 +178,10 @@ impl AnyRules {
 }
 
 macro_rules! find_rules {
-    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+    ($($kind:ident: $($spec:ident)::+ $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
         fn rules(kind: ObjectKind) -> AnyRules {
             match kind {
-                $(ObjectKind::$kind => AnyRules::of::<model::$module::$spec>(),)*
+                $(ObjectKind::$kind => AnyRules::of::<model::$($spec)::+>(),)*
             }
         }
     };
