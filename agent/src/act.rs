@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_core::{action::Action, engine::EngineCall, event::Event};
-use model::{route::NetworkRoute, session::AgentMessage, time::WallTime};
+use model::{node::session::AgentMessage, time::WallTime, traffic::route::NetworkRoute};
 use rpc::tls::ClientTls;
 use tokio::{
     sync::{mpsc, oneshot, watch},

@@ -15,7 +15,7 @@ use std::{
 };
 
 use agent_core::engine::AttemptId;
-use model::{id::TaskId, task::MAX_ATTEMPTS_KEPT};
+use model::{id::TaskId, service::task::MAX_ATTEMPTS_KEPT};
 
 /// The directory in the agent's own.
 pub const DIRECTORY: &str = "attempts";

@@ -11,7 +11,10 @@ use std::{
     sync::Arc,
 };
 
-use model::{counted::MAX_DEVICES, node::Facts, validate::validate_facts};
+use model::{
+    node::{Facts, counted::MAX_DEVICES},
+    validate::validate_facts,
+};
 use serde::{Deserialize, de::IgnoredAny};
 
 /// Where specifications are, by their own specification; the later one wins.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_core::event::Event;
-use model::session::{AgentMessage, ManagerMessage};
+use model::node::session::{AgentMessage, ManagerMessage};
 use proto::{
     codec::Message as _,
     v1::{SessionFrame, agents_client::AgentsClient},

@@ -24,9 +24,9 @@ use std::{
 
 use agent_core::action::KeptFile;
 use model::{
+    cluster::sealed::Clear,
     id::{NodeId, TaskId},
-    route::RouteTable,
-    sealed::Clear,
+    traffic::route::RouteTable,
 };
 use rustix::{fs::statfs, process::geteuid};
 
@@ -310,8 +310,8 @@ fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use model::{
         id::ServiceId,
-        item::FileMode,
-        route::{HttpPort, IngressPort, PortTls, ServiceRoute},
+        service::item::FileMode,
+        traffic::route::{HttpPort, IngressPort, PortTls, ServiceRoute},
     };
 
     use super::*;

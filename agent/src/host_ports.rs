@@ -14,7 +14,11 @@ use agent_core::{
     engine::{ContainerRequest, EngineError, EngineErrorKind},
     labels::Labels,
 };
-use model::{container::Protocol, id::ServiceId, policy::ports::is_common, service::TemplateVersion};
+use model::{
+    id::ServiceId,
+    policy::ports::is_common,
+    service::{TemplateVersion, container::Protocol},
+};
 
 use crate::listener_group;
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use agent_core::labels::NODE;
 use anyhow::{Context, Result, bail, ensure};
 use model::{
-    identity::JoinRole,
-    network::AddressPool,
+    access::identity::JoinRole,
     request::{JoinRequest, Request, Response},
+    traffic::network::AddressPool,
 };
 use pki::{CaCertificate, JoinToken, KeyAndCsr};
 use rpc::tls::ClientTls;

@@ -17,7 +17,7 @@ use futures_util::StreamExt;
 use logs::Store;
 use model::{
     id::{ServiceId, TaskId},
-    session::{LogFrame, LogOptions, Usage},
+    node::session::{LogFrame, LogOptions, Usage},
 };
 use proto::{
     codec::Message as _,

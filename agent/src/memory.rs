@@ -9,8 +9,8 @@ use agent_core::{
 use anyhow::{Context, Result};
 use ledger::{Batch, Ledger, LedgerError, Table};
 use model::{
-    restore::Checkpoint,
-    session::{Assignment, Fence, ManagerAddress},
+    cluster::restore::Checkpoint,
+    node::session::{Assignment, Fence, ManagerAddress},
 };
 use tokio::sync::mpsc::Sender;
 

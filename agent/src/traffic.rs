@@ -18,9 +18,8 @@ use mesh::control::{AgentFrame, MeshConfig, MeshFrame, ServiceStats, TaskStats};
 use model::{
     id::{NodeId, TaskId},
     message,
-    route::ServiceRoute,
-    session::Seen,
-    traffic::ServiceCounts,
+    node::session::Seen,
+    traffic::{ServiceCounts, route::ServiceRoute},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
@@ -460,7 +459,7 @@ fn worth_telling(stats: &[TaskStats], routes: &[ServiceRoute], is_new: impl Fn(T
 
 #[cfg(test)]
 mod tests {
-    use model::{id::ServiceId, route::Endpoint};
+    use model::{id::ServiceId, traffic::route::Endpoint};
 
     use super::*;
 

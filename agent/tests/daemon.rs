@@ -14,13 +14,15 @@ use std::{
 use agent_core::stored::TaskRecord;
 use ledger::{Batch, Ledger, Table};
 use model::{
-    container::{ContainerSpec, Resources},
+    access::identity::{CertName, Identity},
     id::{ClusterId, NodeId, ServiceId, TaskId},
-    identity::{CertName, Identity},
+    node::session::Assignment,
     registry::DefaultRegistry,
-    service::{RestartPolicy, Slot, TemplateVersion},
-    session::Assignment,
-    task::DesiredState,
+    service::{
+        RestartPolicy, Slot, TemplateVersion,
+        container::{ContainerSpec, Resources},
+        task::DesiredState,
+    },
     time::WallTime,
 };
 use pki::{ClusterCa, KeyAndCsr};

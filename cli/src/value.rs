@@ -14,11 +14,15 @@ use std::{
 
 use ipnet::IpNet;
 use model::{
-    container::{Mount, MountSource, PortSpec, Protocol, Tmpfs, Ulimit},
-    item::FileMount,
-    network::AddressPool,
-    route::{Backend, HttpPort, IngressPort, PortTls},
+    service::{
+        container::{Mount, MountSource, PortSpec, Protocol, Tmpfs, Ulimit},
+        item::FileMount,
+    },
     signature::{PublicKey, SignerIdentity},
+    traffic::{
+        network::AddressPool,
+        route::{Backend, HttpPort, IngressPort, PortTls},
+    },
 };
 
 pub use declaration::units::{Wrong, bytes, bytes_text, duration, duration_text, share, share_text};
@@ -705,10 +709,10 @@ mod tests {
                 target: Some("/etc/db".into()),
                 uid: Some(1000),
                 gid: Some(0),
-                mode: Some(model::item::FileMode(0o400)),
+                mode: Some(model::service::item::FileMode(0o400)),
             }
         );
-        assert_eq!(file("db,mode=0440").unwrap().mode, Some(model::item::FileMode(0o440)));
+        assert_eq!(file("db,mode=0440").unwrap().mode, Some(model::service::item::FileMode(0o440)));
         assert_eq!(file(r#"db,"target=/etc/a,b",uid=1"#).unwrap().target.as_deref(), Some("/etc/a,b"));
         for text in ["", "target=/x", "db,uid=root", "db,mode=999", "db,colour=red", "db,other"] {
             assert!(file(text).is_err(), "{text}");

@@ -15,9 +15,9 @@ use instant_acme::{
 };
 use manager_core::Event;
 use model::{
-    acme::{Challenge, Issued, Order, Ordered, Refused},
-    sealed::Clear,
+    cluster::sealed::Clear,
     time::ClusterTime,
+    traffic::acme::{Challenge, Issued, Order, Ordered, Refused},
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
@@ -293,7 +293,7 @@ impl HttpClient for Http {
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use model::acme::AcmeSpec;
+    use model::traffic::acme::AcmeSpec;
     use serde_json::{Value, json};
 
     use super::*;

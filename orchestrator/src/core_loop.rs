@@ -13,15 +13,14 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use manager_core::{Action, Event, Manager, Notice, SnapshotBlob, encode_state};
 use model::{
+    access::{binding::ExchangeRequest, identity::Identity},
     audit::About,
-    binding::ExchangeRequest,
+    cluster::sealed::Clear,
     command::Answer,
     id::MemberId,
-    identity::Identity,
     message,
+    node::session::ManagerMessage,
     request::{ApiError, ErrorCode, ExecEnd, ReenrolRequest, Reply, Request, Response, Successor},
-    sealed::Clear,
-    session::ManagerMessage,
 };
 use pki::{ClusterCa, DeployToken, Subject};
 use tokio::{
@@ -441,7 +440,7 @@ impl CoreLoop {
         let authority = self.authority()?;
         let internal = |error: &dyn std::fmt::Display| ApiError::internal(error.to_string());
         let serial = OWN_SERIALS + (crate::entropy::number().map_err(|error| internal(&error))? >> 4);
-        let name = model::identity::CertName { cluster: authority.cluster(), identity };
+        let name = model::access::identity::CertName { cluster: authority.cluster(), identity };
         let wall = now(self.origin).wall;
         let life = match &name.identity {
             Identity::Manager(_) => CERTIFICATE_LIFE,
@@ -604,7 +603,7 @@ impl CoreLoop {
         let wall = now(self.origin).wall;
         self.in_background(move || {
             let certificate = authority.map_err(|error| error.to_string()).and_then(|authority| {
-                let name = model::identity::CertName { cluster: authority.cluster(), identity };
+                let name = model::access::identity::CertName { cluster: authority.cluster(), identity };
                 let subject = Subject { name: &name, address: address.as_deref(), aliases: &[] };
                 let issued = authority.issue(csr.as_bytes(), subject, life, wall, serial);
                 issued.map_err(|e| e.to_string())
@@ -693,7 +692,7 @@ impl CoreLoop {
 fn hand_over() -> Event {
     Event::Request {
         handle: HAND_OVER_HANDLE,
-        identity: Identity::Operator { name: "shutdown".into(), role: model::identity::Role::Admin },
+        identity: Identity::Operator { name: "shutdown".into(), role: model::access::identity::Role::Admin },
         request_id: None,
         consistency: model::request::Consistency::Stale,
         deadline: Some(HAND_OVER),

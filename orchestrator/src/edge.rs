@@ -2,8 +2,8 @@
 
 use manager_core::Manager;
 use model::{
+    access::identity::Identity,
     id::RequestId,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest, Request},
 };

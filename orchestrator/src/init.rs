@@ -6,14 +6,13 @@ use std::{collections::VecDeque, path::PathBuf, time::Duration};
 use anyhow::{Context, Result, anyhow, bail};
 use manager_core::{Action, Bootstrap, Config, Entropy, Event, Knobs, Manager, Recovered};
 use model::{
-    cluster::{Authority, ClusterSettings, Ownership},
+    access::identity::{CertName, Identity, JoinRole, Role},
+    cluster::{Authority, ClusterSettings, Ownership, sealed::KeyId},
     command::Answer,
     id::{ClusterId, MemberId, RequestId, TokenId},
-    identity::{CertName, Identity, JoinRole, Role},
     node::NodeSpec,
     registry::DefaultRegistry,
     request::{Consistency, Request, Response},
-    sealed::KeyId,
     time::WallTime,
 };
 use pki::{ClusterCa, KeyAndCsr, Subject};
@@ -22,8 +21,7 @@ use seal::{DataKey, Keyring};
 use telemetry::say;
 
 use crate::{
-    config::listen_for,
-    config::set_listen,
+    config::{listen_for, set_listen},
     context::AdminContext,
     core_loop::CERTIFICATE_LIFE,
     dir::{DataDir, Identity as MemberIdentity, Pems},

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use manager_core::Event;
 use model::{
+    access::identity::Identity,
+    cluster::sealed::Clear,
     id::MemberId,
-    identity::Identity,
+    node::session::ManagerMessage,
     request::{ApiError, Reply},
-    sealed::Clear,
-    session::ManagerMessage,
 };
 use pki::DeployToken;
 use tokio::sync::{mpsc, oneshot};

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use model::{
-    identity::JoinRole,
+    access::identity::JoinRole,
     node::Facts,
     request::{JoinRequest, Request, Response},
 };
@@ -15,8 +15,7 @@ use tokio::net::TcpListener;
 
 use crate::{
     client,
-    config::listen_for,
-    config::set_listen,
+    config::{listen_for, set_listen},
     dir::{DataDir, Identity, Pems, Seed},
     entropy, reach, storage,
 };

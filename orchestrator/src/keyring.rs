@@ -25,7 +25,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
-use model::sealed::KeyId;
+use model::cluster::sealed::KeyId;
 use ring::hmac;
 use seal::{DataKey, KEY_LEN, Keyring};
 use serde::{Deserialize, Serialize};

@@ -9,14 +9,16 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use model::{
     cluster::ObjectKind,
-    cron::{Cron, RunState},
     node::{Availability, NodeClass, NodeState},
     request::{
         ApiError, ClusterStatus, NodeView, Request as Question, Response as Answer, ServiceRow, TaskFilter,
         TaskRow,
     },
-    service::RolloutState,
-    task::TaskState,
+    service::{
+        RolloutState,
+        cron::{Cron, RunState},
+        task::TaskState,
+    },
     volume::Volume,
 };
 use pki::CaCertificate;

@@ -10,23 +10,23 @@ use std::{
 
 use futures_util::future::join_all;
 use model::{
-    access::{Extent, Right, UserRole, Verb, Whoami},
+    access::{Extent, Right, UserRole, Verb, Whoami, hidden::hide_output},
     cluster::ObjectKind,
-    cron::cron_of_run,
-    freeze::FreezeView,
-    hidden::hide_output,
     id::NodeId,
     message,
-    node::{NodeClass, NodeState, unfit_certificate},
+    node::{NodeClass, NodeState, freeze::FreezeView, unfit_certificate},
     overview::{Level, Manager, Overview, Place, Problem, Released, Replica, Row},
     request::{
         ApiError, Aspect, ClusterStatus, MemberStatus, NodeView, Reply, Request as Question,
         Response as Answer, ServiceRow, ServiceView, TaskFilter, TaskRow, Waiting,
     },
-    rollout::{Promotion, RolloutState},
-    service::{Release, ReleaseResult, Service, Slot},
+    service::{
+        Release, ReleaseResult, Service, Slot,
+        cron::cron_of_run,
+        rollout::{Promotion, RolloutState},
+        task::{Health, TaskState},
+    },
     status::{Message, ObjectRef, ReasonCode, SubjectKind},
-    task::{Health, TaskState},
     time::ClusterTime,
 };
 
@@ -528,8 +528,10 @@ fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> Message 
 mod tests {
     use model::{
         id::{CronId, Generation, ServiceId},
-        job::{CronRunRef, JobPolicy, JobStatus},
-        service::{ServiceSpec, TemplateVersion},
+        service::{
+            ServiceSpec, TemplateVersion,
+            job::{CronRunRef, JobPolicy, JobStatus},
+        },
     };
 
     use super::*;

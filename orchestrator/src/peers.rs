@@ -181,8 +181,8 @@ mod tests {
     };
 
     use model::{
+        access::identity::{CertName, Identity},
         id::ClusterId,
-        identity::{CertName, Identity},
         time::WallTime,
     };
     use pki::{ClusterCa, KeyAndCsr};

@@ -7,10 +7,9 @@ use std::{fs, path::Path};
 
 use anyhow::{Context, Result, bail};
 use model::{
-    cluster::Cluster,
+    access::identity::{CertName, Identity},
+    cluster::{Cluster, restore::CONFIRM_COMMAND},
     id::MemberId,
-    identity::{CertName, Identity},
-    restore::CONFIRM_COMMAND,
     time::WallTime,
 };
 use pki::{ClusterCa, KeyAndCsr, PrivateKey, Subject};

@@ -12,8 +12,9 @@ use std::{
 };
 
 use model::{
-    audit::{self, MAX_TEXT},
-    identity::Identity,
+    access::identity::Identity,
+    audit,
+    audit::MAX_TEXT,
     request::{ApiError, ErrorCode, Request},
 };
 use rpc::{

@@ -10,8 +10,8 @@ use std::{cmp::Reverse, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use model::{
+    access::identity::Identity,
     id::MemberId,
-    identity::Identity,
     request::{Request, Response},
 };
 use pki::{CaCertificate, ClockProblem, KeyAndCsr, LeafCertificate, PrivateKey};
@@ -204,7 +204,7 @@ fn progress(bundle: &str) -> Result<(u32, Reverse<usize>)> {
 
 #[cfg(test)]
 mod tests {
-    use model::{id::ClusterId, identity::CertName, time::WallTime};
+    use model::{access::identity::CertName, id::ClusterId, time::WallTime};
     use pki::{ClusterCa, Subject};
     use tokio::sync::watch;
 

@@ -9,8 +9,8 @@ use std::{
 
 use arc_swap::ArcSwap;
 use model::{
+    access::identity::Identity,
     id::MemberId,
-    identity::Identity,
     time::{Instant, Now, WallTime},
 };
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use model::{id::NodeId, request::Request, session::LogFrame};
+use model::{id::NodeId, node::session::LogFrame, request::Request};
 use tokio::sync::{Notify, mpsc};
 
 /// Frames of at most 64 KiB that wait for a slow reader, per stream; the agent waits for more room.

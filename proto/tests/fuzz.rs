@@ -4,13 +4,13 @@ use std::fmt::Debug;
 
 use fuzz::Fuzz;
 use model::{
+    access::identity::{Identity, Role},
     command::{Command, Entry},
     id::{RequestId, ServiceId},
-    identity::{Identity, Role},
     message,
+    node::session::{AgentMessage, LogFrame, ManagerMessage},
     request::{ApiError, ErrorCode, Reply, Request, Response},
     service::ServiceSpec,
-    session::{AgentMessage, LogFrame, ManagerMessage},
     time::ClusterTime,
     validate::validate_request,
 };

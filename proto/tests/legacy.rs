@@ -1,14 +1,12 @@
 //! Log entries that version 0.2 wrote, one per line, decode to the current commands.
 
 use model::{
-    access::UserRole,
-    binding::BindingSpec,
+    access::{UserRole, binding::BindingSpec, issuer::IssuerSpec},
     cluster::Object,
     command::{Command, Entry},
-    freeze::{FreezeSpec, Window},
     id::{Generation, UserId},
-    issuer::IssuerSpec,
     login::LogIn,
+    node::freeze::{FreezeSpec, Window},
     policy::PolicySpec,
     registry::RegistrySpec,
     time::ClusterTime,

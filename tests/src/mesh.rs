@@ -1,17 +1,21 @@
 //! A mesh process without an agent: the identity that it wants to find, and the agent's end of its control socket.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    os::unix::net::UnixStream,
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use anyhow::{Context, Result};
 use mesh::control::{AgentFrame, MeshConfig, MeshFrame};
-use model::id::{ClusterId, MemberId, NodeId};
-use model::identity::{CertName, Identity};
-use model::route::PortTls;
-use model::time::WallTime;
+use model::{
+    access::identity::{CertName, Identity},
+    id::{ClusterId, MemberId, NodeId},
+    time::WallTime,
+    traffic::route::PortTls,
+};
 use pki::{ClusterCa, KeyAndCsr};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::{CertificateDer, pem::PemObject};

@@ -20,9 +20,9 @@ use bollard::{
 };
 use futures_util::TryStreamExt;
 use model::{
+    node::session::ImageSource,
     registry::{DefaultRegistry, ImageName, where_from},
     service::ImagePin,
-    session::ImageSource,
 };
 use rustix::fs::{XattrFlags, setxattr};
 use time::OffsetDateTime;
@@ -654,10 +654,12 @@ mod tests {
 
     use agent_core::action::KeptFile;
     use model::{
-        container::ContainerSpec,
+        cluster::sealed::Clear,
         id::{NodeId, TaskId},
-        item::{FileMode, FileMount},
-        sealed::Clear,
+        service::{
+            container::ContainerSpec,
+            item::{FileMode, FileMount},
+        },
     };
 
     use super::*;

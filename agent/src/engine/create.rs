@@ -20,9 +20,11 @@ use bollard::models::{
 use super::view;
 use crate::network::plan::engine_name;
 use model::{
-    container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Tmpfs},
     policy::places::clean,
-    security::{Device, Security},
+    service::{
+        container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Tmpfs},
+        security::{Device, Security},
+    },
 };
 
 /// Processes and threads where the spec says nothing: plenty for a Java server, an end to a fork bomb.
@@ -196,7 +198,7 @@ fn some<T: Clone>(items: &[T]) -> Option<Vec<T>> {
     (!items.is_empty()).then(|| items.to_vec())
 }
 
-fn ulimit(ulimit: &model::container::Ulimit) -> ResourcesUlimits {
+fn ulimit(ulimit: &model::service::container::Ulimit) -> ResourcesUlimits {
     ResourcesUlimits { name: Some(ulimit.name.clone()), soft: Some(ulimit.soft), hard: Some(ulimit.hard) }
 }
 

@@ -8,7 +8,7 @@ use agent_core::{
 };
 use bollard::{models::Mount as DockerMount, query_parameters::ListContainersOptionsBuilder};
 use bytes::Bytes;
-use model::container::{ContainerSpec, Mount, MountSource};
+use model::service::container::{ContainerSpec, Mount, MountSource};
 
 use super::{
     Engine,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use agent_core::engine::{EngineError, EngineErrorKind as Kind};
 use bollard::errors::Error as DockerError;
-use model::hidden::without_passwords;
+use model::access::hidden::without_passwords;
 
 /// What was being done; the same status means different things.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use std::{
 };
 
 use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind};
-use model::{container::MountSource, volume::former_of};
+use model::{service::container::MountSource, volume::former_of};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{CREATE_TIMEOUT, Engine, exchange};
@@ -219,7 +219,7 @@ async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Res
 #[cfg(test)]
 mod tests {
     use futures_util::future;
-    use model::container::{ContainerSpec, Mount};
+    use model::service::container::{ContainerSpec, Mount};
     use serde_json::json;
     use tempfile::TempDir;
 

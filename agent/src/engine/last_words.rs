@@ -10,7 +10,7 @@ use agent_core::engine::{AttemptId, EngineError, EngineErrorKind, OpOutcome};
 use bollard::{errors::Error as DockerError, query_parameters::KillContainerOptionsBuilder};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, future::select};
-use model::probe::{Diagnosis, DiagnosisBy, program_of};
+use model::service::probe::{Diagnosis, DiagnosisBy, program_of};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::timeout;
 

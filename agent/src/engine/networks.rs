@@ -16,7 +16,7 @@ use bollard::{
     models::{EndpointSettings, Ipam, IpamConfig, Network, NetworkConnectRequest, NetworkCreateRequest},
     query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder},
 };
-use model::{message, route::NetworkRoute};
+use model::{message, traffic::route::NetworkRoute};
 use tokio::sync::mpsc;
 
 use super::{Engine, error::chain, view::NETWORKS};

@@ -19,8 +19,8 @@ use bollard::{
     query_parameters::CreateContainerOptions,
 };
 use model::{
-    container::{ContainerSpec, MountSource},
     policy::places::{clean, is_under, protected, system},
+    service::container::{ContainerSpec, MountSource},
 };
 
 use super::{
@@ -216,7 +216,7 @@ fn other(message: String) -> EngineError {
 mod tests {
     use std::os::unix::net::UnixListener;
 
-    use model::{container::Mount, id::NodeId};
+    use model::{id::NodeId, service::container::Mount};
 
     use super::*;
     use crate::files::Files;

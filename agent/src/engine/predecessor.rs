@@ -12,7 +12,7 @@ use bollard::{
     models::{ContainerSummary, ContainerSummaryStateEnum, RestartPolicyNameEnum},
     query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder},
 };
-use model::container::Mount;
+use model::service::container::Mount;
 
 use super::{
     Engine,

@@ -6,9 +6,11 @@ use std::collections::BTreeSet;
 use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind};
 use bollard::query_parameters::InspectImageOptions;
 use model::{
-    container::{ContainerSpec, MountSource},
     policy::places::{clean, is_under},
-    storage::PreviousRun,
+    service::{
+        container::{ContainerSpec, MountSource},
+        storage::PreviousRun,
+    },
 };
 
 use super::{
@@ -96,7 +98,7 @@ async fn replacing_directory(
 
 #[cfg(test)]
 mod tests {
-    use model::container::Mount;
+    use model::service::container::Mount;
 
     use super::*;
 

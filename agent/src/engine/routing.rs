@@ -5,7 +5,7 @@ use bollard::{
     models::{ContainerSummary, PortSummaryTypeEnum},
     query_parameters::ListContainersOptions,
 };
-use model::container::Protocol;
+use model::service::container::Protocol;
 
 use super::{Engine, networks::ISOLATED};
 use crate::network::routing::{EngineState, HostPort};

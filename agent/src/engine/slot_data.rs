@@ -8,7 +8,10 @@ use agent_core::{
     labels::SERVICE_NAME,
 };
 use bollard::models::ContainerInspectResponse;
-use model::{container::MountSource, policy::places::clean, storage::is_network_file_system};
+use model::{
+    policy::places::clean,
+    service::{container::MountSource, storage::is_network_file_system},
+};
 
 use super::{
     Engine,

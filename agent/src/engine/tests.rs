@@ -17,15 +17,17 @@ use agent_core::{
 };
 use futures_util::StreamExt as _;
 use model::{
-    container::{
-        ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Resources, Tmpfs, Ulimit,
-    },
     id::{ClusterId, NodeId, ServiceId, TaskId},
-    probe::{Diagnosis, DiagnosisBy},
+    node::session::{Assignment, LogFrame, LogOptions},
     registry::DefaultRegistry,
-    service::{ImagePin, RestartPolicy, Slot, TemplateVersion},
-    session::{Assignment, LogFrame, LogOptions},
-    task::{DesiredState, Health},
+    service::{
+        ImagePin, RestartPolicy, Slot, TemplateVersion,
+        container::{
+            ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Resources, Tmpfs, Ulimit,
+        },
+        probe::{Diagnosis, DiagnosisBy},
+        task::{DesiredState, Health},
+    },
 };
 use tests::{
     hosts::Lab,
@@ -369,7 +371,7 @@ fn the_local_log_driver_starts_with_one_file() {
         let mut spec = mimic();
         spec.log.max_files = 1;
         spec.runtime.log_driver =
-            Some(model::runtime::LogDriver { name: "local".into(), options: [].into() });
+            Some(model::service::runtime::LogDriver { name: "local".into(), options: [].into() });
         let engine = engine();
         let container = create(&engine, 51, spec).await;
         view(&engine, EngineCall::Start { container }).await;

@@ -15,7 +15,7 @@ use bollard::{
     query_parameters::{ListContainersOptionsBuilder, StatsOptionsBuilder},
 };
 use futures_util::{StreamExt, stream};
-use model::session::Usage;
+use model::node::session::Usage;
 
 use super::{
     Engine,

@@ -12,13 +12,15 @@ use bollard::models::{
     PortMap,
 };
 use model::{
-    container::Protocol,
     message,
     policy::places::clean,
     printable::on_one_line,
+    service::{
+        container::Protocol,
+        storage::Storage,
+        task::{BoundPort, Exit, Health},
+    },
     status::Message,
-    storage::Storage,
-    task::{BoundPort, Exit, Health},
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 

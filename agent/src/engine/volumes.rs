@@ -17,11 +17,10 @@ use bollard::{
     query_parameters::{ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions},
 };
 use model::{
-    container::MountSource,
-    hidden::concealed_option,
+    access::hidden::concealed_option,
     node::MAX_VOLUMES_WITH_OPTIONS,
-    volume::{VolumeFacts, VolumeOptions, set_aside_of, unfinished_of},
-    volume_copy::missing_message,
+    service::container::MountSource,
+    volume::{VolumeFacts, VolumeOptions, copy::missing_message, set_aside_of, unfinished_of},
 };
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 

@@ -24,7 +24,7 @@ use bollard::{
     query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions},
 };
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future, stream};
-use model::{node::MAX_VOLUMES, task::Health};
+use model::{node::MAX_VOLUMES, service::task::Health};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::{
     sync::mpsc,

@@ -1,4 +1,4 @@
-//! The two [repositories](model::repository) of a volume: its own, which takes new snapshots, and
+//! The two [repositories](model::volume::repository) of a volume: its own, which takes new snapshots, and
 //! the root, which holds those of 0.3.
 
 use model::{id::ClusterId, volume::DataOrder};

@@ -9,10 +9,9 @@ use std::{
 };
 
 use model::{
+    cluster::sealed::Clear,
     id::ClusterId,
-    repository,
-    sealed::Clear,
-    volume::{DataOrder, Snapshot},
+    volume::{DataOrder, Snapshot, repository},
 };
 use serde::Deserialize;
 use time::{OffsetDateTime, UtcOffset, format_description::well_known::Rfc3339};

@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use logs::{Batch, MAX_LINE, Source, Stamp, Store, Writer};
-use model::{container::log_name, service::Slot};
+use model::service::{Slot, container::log_name};
 use time::OffsetDateTime;
 use tokio::{sync::watch, time::timeout};
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use logs::{Query, Search, Source, Stamp, Step, Store};
 use model::{
     id::ServiceId,
-    probe::pattern,
-    session::{LogFrame, LogOptions, LogOrigin},
+    node::session::{LogFrame, LogOptions, LogOrigin},
+    service::probe::pattern,
 };
 use tokio::{sync::mpsc::Sender, time::sleep};
 

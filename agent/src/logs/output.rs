@@ -5,7 +5,7 @@ use std::{pin::pin, time::Duration};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, TryStreamExt as _, stream};
 use logs::{Piece, Position, Stamp};
-use model::session::{LogFrame, LogOptions};
+use model::node::session::{LogFrame, LogOptions};
 use tokio::{sync::mpsc::Sender, time::sleep};
 
 use crate::{

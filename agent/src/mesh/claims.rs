@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use model::container::Protocol;
+use model::service::container::Protocol;
 use tokio::time::Instant;
 
 use super::sockets::Sockets;

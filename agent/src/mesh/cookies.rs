@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use model::{
+    cluster::sealed::Clear,
     id::{ClusterId, ServiceId, TaskId},
-    sealed::Clear,
 };
 use ring::hmac::{HMAC_SHA256, Key, sign};
 

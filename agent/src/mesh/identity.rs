@@ -97,7 +97,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use model::{
-        identity::{CertName, Identity as Who},
+        access::identity::{CertName, Identity as Who},
         time::WallTime,
     };
     use pki::{ClusterCa, KeyAndCsr};

@@ -203,7 +203,7 @@ mod tests {
     use mesh::control::MeshConfig;
     use model::{
         id::ServiceId,
-        route::{HttpPort, IngressPort, PortTls, ServiceRoute},
+        traffic::route::{HttpPort, IngressPort, PortTls, ServiceRoute},
     };
 
     use super::{super::storage::Storage, *};

@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
-use model::route::VIRTUAL_PORT;
+use model::traffic::route::VIRTUAL_PORT;
 use nix::{libc, setsockopt_impl, sockopt_impl, sys::socket::setsockopt};
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};

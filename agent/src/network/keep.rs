@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use agent_core::event::{Event, Part};
-use model::{message, network::AddressPool, route::NetworkRoute};
+use model::{
+    message,
+    traffic::{network::AddressPool, route::NetworkRoute},
+};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,

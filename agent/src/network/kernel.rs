@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use futures_util::StreamExt;
-use model::{network::AddressPool, route::NetworkRoute};
+use model::traffic::{network::AddressPool, route::NetworkRoute};
 use rtnetlink::{
     Error, Handle, LinkBridge, LinkUnspec, RouteMessageBuilder, new_connection,
     packet_route::{

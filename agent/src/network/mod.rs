@@ -29,7 +29,7 @@ use std::{
     sync::Arc,
 };
 
-use model::{id::NetworkId, route::NetworkRoute, runtime::Runtime};
+use model::{id::NetworkId, service::runtime::Runtime, traffic::route::NetworkRoute};
 use tokio::sync::Mutex;
 
 use crate::ours::Ours;

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use model::{id::NodeId, route::NetworkRoute};
+use model::{id::NodeId, traffic::route::NetworkRoute};
 
 /// The engine's network: `orch-NAME.NUMBER`. The number tells apart two agents that share an engine.
 pub fn engine_name(network: &NetworkRoute) -> String {
@@ -60,7 +60,7 @@ pub fn first(network: &NetworkRoute) -> Ipv4Addr {
 
 /// `10.128.255.0/24`: the virtual addresses.
 pub fn virtuals(network: &NetworkRoute) -> String {
-    format!("{}/24", third(network, model::route::VIRTUAL))
+    format!("{}/24", third(network, model::traffic::route::VIRTUAL))
 }
 
 fn third(network: &NetworkRoute, third: u8) -> Ipv4Addr {

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use model::{hash::Fnv, route::NetworkRoute, runtime::Runtime};
+use model::{hash::Fnv, service::runtime::Runtime, traffic::route::NetworkRoute};
 
 use crate::resolvers::Resolvers;
 

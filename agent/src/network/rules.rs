@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use model::{
     id::NodeId,
-    route::{NetworkRoute, VIRTUAL_PORT},
+    traffic::route::{NetworkRoute, VIRTUAL_PORT},
 };
 use tokio::process::Command;
 

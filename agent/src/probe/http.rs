@@ -17,7 +17,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use model::{
     printable::on_one_line,
-    probe::{HttpCheck, MAX_BODY, pattern},
+    service::probe::{HttpCheck, MAX_BODY, pattern},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -172,7 +172,7 @@ fn look(check: &HttpCheck, body: &[u8]) -> Result<(), String> {
 }
 
 /// The first line, shortened. By its quotation marks it is
-/// [hidden](model::hidden::hide_output) from other teams.
+/// [hidden](model::access::hidden::hide_output) from other teams.
 pub(super) fn quote(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(4 * MAX_QUOTE)]);
     let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();

@@ -13,7 +13,7 @@ use std::{
 
 use agent_core::{engine::EngineCall, probes::ProbeRequest};
 use futures_util::future::try_join_all;
-use model::probe::{Check, program_of};
+use model::service::probe::{Check, program_of};
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{

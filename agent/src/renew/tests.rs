@@ -1,8 +1,8 @@
 //! Against a manager's API in this process, over real mutual TLS.
 
 use model::{
+    access::identity::{CertName, Identity as Who},
     id::{ClusterId, MemberId, NodeId},
-    identity::{CertName, Identity as Who},
     message,
     request::{ApiError, ErrorCode, Reply},
 };

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use model::{
-    identity::JoinRole,
+    access::identity::JoinRole,
     node::{Availability, NodeClass},
 };
 
@@ -55,7 +55,7 @@ pub enum PoolCommand {
     Set {
         /// A prefix of private addresses, /8 to /16, such as 10.64.0.0/10
         #[arg(value_name = "ADDRESSES", value_parser = crate::value::pool)]
-        pool: model::network::AddressPool,
+        pool: model::traffic::network::AddressPool,
     },
 }
 

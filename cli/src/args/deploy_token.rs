@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use model::deployer::DeployVerb;
+use model::access::deployer::DeployVerb;
 
 use super::{ListFlags, Names};
 
@@ -46,5 +46,5 @@ pub struct DeployTokenCreate {
 }
 
 pub(super) fn verb(text: &str) -> Result<DeployVerb, String> {
-    text.parse().map_err(|error: model::deployer::ParseDeployVerbError| error.to_string())
+    text.parse().map_err(|error: model::access::deployer::ParseDeployVerbError| error.to_string())
 }

@@ -1,7 +1,7 @@
 //! `job …`, `cron …` and `run`: what comes to an end.
 
 use clap::{Args, Subcommand};
-use model::{cron::Overlap, job::OnLost};
+use model::service::{cron::Overlap, job::OnLost};
 
 use super::{Create, ListFlags, Logs, Names, WaitFlags, cluster::choice};
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use model::{binding::RefType, deployer::DeployVerb};
+use model::access::{binding::RefType, deployer::DeployVerb};
 
 use super::{ListFlags, Names, cluster::choice};
 

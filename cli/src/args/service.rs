@@ -3,10 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use model::{
-    container::PullPolicy,
-    service::{FailureAction, Promotion, RestartCondition, UpdateOrder},
-};
+use model::service::{FailureAction, Promotion, RestartCondition, UpdateOrder, container::PullPolicy};
 
 use super::{
     HookFlags, KeepMigration, ListFlags, Logs, RuntimeFlags, SecurityFlags, WaitFlags, cluster::choice,

@@ -1,7 +1,7 @@
 //! `share …`
 
 use clap::Subcommand;
-use model::{access::UserRole, share::Resource};
+use model::access::{UserRole, share::Resource};
 
 use super::ListFlags;
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use model::{binding::ExchangeRequest, command::Answer, registry::Secret, request::Request};
+use model::{access::binding::ExchangeRequest, command::Answer, registry::Secret, request::Request};
 use pki::{CaCertificate, DeploySecret, DeployToken, Fingerprint};
 
 use super::{Client, bearer, random, unexpected};

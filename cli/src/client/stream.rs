@@ -10,12 +10,12 @@ use futures_util::{
     stream::{self, LocalBoxStream},
 };
 use model::{
-    backup::BackupView,
+    cluster::backup::BackupView,
     event::{Event, Revision},
     exec::Frame,
     id::RequestId,
+    node::session::LogFrame,
     request::{ExecPlace, LogSource, Reply, Request, Response},
-    session::LogFrame,
 };
 use proto::{
     codec::Message as _,

@@ -1,10 +1,10 @@
 //! `acme …`
 
 use model::{
-    acme::{AcmeSpec, AcmeView, Certificate},
     cluster::{Object, ObjectKind},
     request::Request,
     time::ClusterTime,
+    traffic::acme::{AcmeSpec, AcmeView, Certificate},
 };
 
 use super::{Session, certificates, delete};

@@ -2,10 +2,12 @@
 
 use http::Method;
 use model::{
-    alert::{AlertForm, AlertSpec, AlertView},
-    cluster::{Object, ObjectKind},
-    item::ItemKind,
+    cluster::{
+        Object, ObjectKind,
+        alert::{AlertForm, AlertSpec, AlertView},
+    },
     request::{ErrorCode, MemberStatus, Request},
+    service::item::ItemKind,
 };
 
 use super::{Session, certificates, delete};

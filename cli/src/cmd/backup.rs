@@ -8,9 +8,11 @@ use std::{
 
 use ::backup::{Opener, file::NewFile};
 use model::{
-    backup::{BackupCounts, BackupView, SealTo},
+    cluster::{
+        backup::{BackupCounts, BackupView, SealTo},
+        sealed::Clear,
+    },
     request::Request,
-    sealed::Clear,
     time::ClusterTime,
 };
 use zeroize::Zeroizing;

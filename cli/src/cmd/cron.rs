@@ -1,9 +1,11 @@
 //! `cron …`
 
 use model::{
-    cron::{Cron, CronSpec},
     request::Request,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        cron::{Cron, CronSpec},
+    },
     validate::{lint_service, validate_cron},
 };
 

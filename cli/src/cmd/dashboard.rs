@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::{
-    dashboard::{self, SessionChange},
+    access::{dashboard, dashboard::SessionChange},
     request::Request,
 };
 use pki::LeafCertificate;

@@ -10,14 +10,13 @@ use std::{
 };
 
 use model::{
-    identity::Identity,
+    access::identity::Identity,
     registry::names_contents,
     request::{ErrorCode, Request, ServiceView},
     service::{
         ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep,
-        Service, TemplateVersion,
+        Service, TemplateVersion, task::Task,
     },
-    task::Task,
 };
 
 use super::{
@@ -302,7 +301,7 @@ fn last_lines(view: &ServiceView, release: TemplateVersion, kept: &logs::Kept) -
         RolloutState::Paused if rollout.target == release => Some(rollout.since),
         _ => None,
     });
-    let lines = |task: &&model::task::Task| {
+    let lines = |task: &&model::service::task::Task| {
         let lines = kept.get(&task.id.to_string()).filter(|lines| !lines.is_empty())?;
         let lines = logs::telling(lines, failed);
         let name = event::task_name(&view.service.spec.name, task.slot);

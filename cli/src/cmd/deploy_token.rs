@@ -4,8 +4,8 @@
 //! loses nothing.
 
 use model::{
+    access::deployer::{DeployTokenSpec, DeployTokenView, DeployVerb},
     command::Answer,
-    deployer::{DeployTokenSpec, DeployTokenView, DeployVerb},
     request::{ErrorCode, Request},
 };
 use pki::{DeploySecret, DeployToken};

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use model::{
     cluster::{Object, ObjectKind},
-    freeze::{FreezeSpec, FreezeView, Window},
+    node::freeze::{FreezeSpec, FreezeView, Window},
     request::Request,
 };
 

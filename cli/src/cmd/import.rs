@@ -10,10 +10,12 @@ use declaration::swarm;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
 use model::{
-    item::ItemKind,
     node::Availability,
-    placement::{Attribute, Constraint},
     request::{ItemView, NetworkView, NodeChange, NodeView, Request, ServiceRow},
+    service::{
+        item::ItemKind,
+        placement::{Attribute, Constraint},
+    },
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};

@@ -6,13 +6,12 @@ use model::{
     id::ServiceId,
     node::{Node, NodeState},
     request::{NodeView, ServiceView},
-    service::{ImagePin, Mode},
-    task::Task,
+    service::{ImagePin, Mode, task::Task},
     time::ClusterTime,
 };
 
-use crate::output::{age, event, jobs, rows, table::Table};
 use crate::{
+    output::{age, event, jobs, rows, table::Table},
     spec::file,
     wait::converge::{self, Nodes},
 };

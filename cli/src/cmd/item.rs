@@ -3,11 +3,13 @@
 use std::{io::Read as _, path::Path, time::Duration};
 
 use model::{
+    cluster::sealed::Clear,
     command::Answer,
-    item::{FileMount, ItemKind, ItemSpec, MAX_VALUE},
     request::{ErrorCode, ItemView, KeysView, Request},
-    sealed::Clear,
-    service::{Rollout, Service, ServiceSpec},
+    service::{
+        Rollout, Service, ServiceSpec,
+        item::{FileMount, ItemKind, ItemSpec, MAX_VALUE},
+    },
 };
 
 use super::{Session, scale};

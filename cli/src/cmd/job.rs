@@ -2,8 +2,8 @@
 
 use model::{
     id::ServiceId,
-    job::{JobState, JobStatus},
     request::{Request, ServiceView, TaskFilter},
+    service::job::{JobState, JobStatus},
     validate::lint_service,
 };
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use model::{
     cluster::ClusterSettings,
-    network::NetworkSpec,
     request::{ClusterStatus, NetworkView, Request},
+    traffic::network::NetworkSpec,
 };
 
 use super::{Session, remove};

@@ -4,8 +4,7 @@ use model::{
     id::NodeId,
     node::{Availability, Node, NodeClass, NodeState, Patience},
     request::{ClusterStatus, NodeChange, NodeView, Request, ServiceRow},
-    service::{Mode, Slot},
-    task::Task,
+    service::{Mode, Slot, task::Task},
 };
 
 use super::{Session, cron, get_node, hosts, inspect, network};

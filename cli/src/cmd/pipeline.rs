@@ -1,10 +1,12 @@
 //! `issuer …` and `deploy-binding …`
 
 use model::{
-    binding::{Binding, BindingSpec},
+    access::{
+        binding::{Binding, BindingSpec},
+        deployer::DeployVerb,
+        issuer::{IssuerSpec, IssuerView},
+    },
     cluster::{Object, ObjectKind},
-    deployer::DeployVerb,
-    issuer::{IssuerSpec, IssuerView},
     request::Request,
 };
 

@@ -5,13 +5,15 @@
 
 use model::{
     access::{Scope, UserRole, Whoami},
-    container::{Mount, MountSource},
     id::ServiceId,
-    job::{JobState, JobStatus},
     request::{ErrorCode, ItemView, Request, ServiceView, TaskNode},
-    service::{ImagePin, Mode, ReleaseResult, Rollout, ServiceSpec},
+    service::{
+        ImagePin, Mode, ReleaseResult, Rollout, ServiceSpec,
+        container::{Mount, MountSource},
+        job::{JobState, JobStatus},
+        task::{Task, TaskState},
+    },
     status::ReasonCode,
-    task::{Task, TaskState},
 };
 
 use super::{Session, job, logs, made};

@@ -4,8 +4,7 @@ use declaration::Problems;
 use model::{
     id::ServiceId,
     request::{Reference, Request, ServiceView},
-    service::{Mode, RolloutState, Slot},
-    task::Task,
+    service::{Mode, RolloutState, Slot, task::Task},
 };
 
 use super::Session;

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use http::Method;
 use model::{
+    access::{
+        share,
+        share::{Resource, Share, ShareSpec},
+    },
     cluster::{Object, ObjectKind},
-    item::ItemKind,
     request::{ErrorCode, ItemView, Request, Response},
-    share::{self, Resource, Share, ShareSpec},
+    service::item::ItemKind,
 };
 
 use super::{Session, delete, object::escaped};

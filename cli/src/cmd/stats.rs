@@ -7,8 +7,8 @@ use std::{
 };
 
 use model::{
+    node::session::{LogFrame, Usage},
     request::Request,
-    session::{LogFrame, Usage},
 };
 use serde::Serialize;
 

@@ -13,7 +13,7 @@ use std::{
 use flate2::{Compression, write::GzEncoder};
 use http::Method;
 use model::{
-    hidden::{HIDDEN, without_passwords},
+    access::hidden::{HIDDEN, without_passwords},
     printable::printable,
     request::Request,
 };

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use declaration::Problems;
 use model::{
+    access::identity::JoinRole,
     cluster::Token,
     id::TokenId,
-    identity::JoinRole,
     node::{Availability, NodeSpec},
     request::{Request, Response},
     time::ClusterTime,

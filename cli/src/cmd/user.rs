@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use model::{
-    access::{User, UserChange, UserRole, UserSpec, find_user},
+    access::{User, UserChange, UserRole, UserSpec, deployer::DeployTokenView, find_user},
     cluster::Token,
     command::Answer,
-    deployer::DeployTokenView,
     request::{Request, Response},
 };
 use pki::KeyAndCsr;

@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 
 use model::{
     cluster::ObjectKind,
-    container::MountSource,
     id::NodeId,
     node::NodeState,
     request::{ClusterStatus, NodeView, Request, ServiceRow},
-    service::{Mode, ServiceSpec},
+    service::{Mode, ServiceSpec, container::MountSource},
     time::ClusterTime,
     volume::{UNFINISHED, Volume, VolumeMove, replaced_of},
 };

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use model::{
-    access::{Right, Verb, Verdict, Whoami},
-    deployer::{DeployTokenSpec, DeployVerb},
+    access::{
+        Right, Verb, Verdict, Whoami,
+        deployer::{DeployTokenSpec, DeployVerb},
+    },
     id::ClusterId,
     request::{Request, Response},
     time::{ClusterTime, WallTime},

@@ -2,11 +2,9 @@
 //! updated: `deploy`, and the keys beside the image that say the same.
 
 use declaration::swarm::{self, Role};
-use model::{
+use model::service::{
+    FailureAction, Mode, RestartCondition, RestartPolicy, ServiceSpec, Share, UpdateOrder, UpdatePolicy,
     placement::Constraint,
-    service::{
-        FailureAction, Mode, RestartCondition, RestartPolicy, ServiceSpec, Share, UpdateOrder, UpdatePolicy,
-    },
 };
 
 use super::{
@@ -101,7 +99,7 @@ pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         "replicated" => {}
         "global" => spec.mode = Mode::Global,
         "replicated-job" | "global-job" => {
-            spec.job = Some(model::job::JobPolicy::default());
+            spec.job = Some(model::service::job::JobPolicy::default());
             spec.template.restart = swarm::restart_of_job(&spec.template.restart);
             if mode == "global-job" {
                 spec.mode = Mode::Global;

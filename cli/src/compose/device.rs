@@ -1,6 +1,6 @@
 //! GPUs, devices by CDI and counted resources: Compose names them for one machine, here the managers choose.
 
-use model::counted::{Counts, GPU, generic};
+use model::node::counted::{Counts, GPU, generic};
 use serde_json::Value;
 
 use super::section::{Notes, Section, Verdict, scalar};

@@ -1,11 +1,7 @@
 //! The section `x-orch` of a service: flags of `orchctl`, for what Compose cannot say.
 
 use clap::Args;
-use model::{
-    cron::CronSpec,
-    job::JobPolicy,
-    service::{RestartCondition, ServiceSpec},
-};
+use model::service::{RestartCondition, ServiceSpec, cron::CronSpec, job::JobPolicy};
 use serde_json::Value;
 
 use super::section::{Section, Verdict, scalar};

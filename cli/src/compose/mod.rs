@@ -33,11 +33,13 @@ use std::{
 };
 
 use model::{
-    cron::CronSpec,
-    item::{ItemKind, MAX_VALUE},
-    job::JobPolicy,
-    network::NetworkSpec,
-    service::{Mode, RestartPolicy, ServiceSpec},
+    service::{
+        Mode, RestartPolicy, ServiceSpec,
+        cron::CronSpec,
+        item::{ItemKind, MAX_VALUE},
+        job::JobPolicy,
+    },
+    traffic::network::NetworkSpec,
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
 use serde_json::Value;

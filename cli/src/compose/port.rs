@@ -2,8 +2,8 @@
 
 use declaration::swarm;
 use model::{
-    container::{PortSpec, Protocol},
-    route::IngressPort,
+    service::container::{PortSpec, Protocol},
+    traffic::route::IngressPort,
 };
 use serde_json::Value;
 

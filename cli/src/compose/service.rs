@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use declaration::swarm;
-use model::{
+use model::service::{
+    FailureAction, ServiceSpec,
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
     item::{FileMode, FileMount},
     runtime::{LogDriver, Runtime},
     security::{Device, capability_name},
-    service::{FailureAction, ServiceSpec},
 };
 use serde_json::Value;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use declaration::swarm;
-use model::{
+use model::service::{
+    ServiceSpec,
     container::{Mount, MountSource, Tmpfs},
-    service::ServiceSpec,
 };
 use serde_json::Value;
 

@@ -3,10 +3,8 @@
 use model::{
     event::{Event, EventKind},
     id::NodeId,
-    item::ItemKind,
     printable::on_one_line,
-    service::{RolloutState, Slot},
-    task::Health,
+    service::{RolloutState, Slot, item::ItemKind, task::Health},
 };
 
 use super::{age, table::Table};

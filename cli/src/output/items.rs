@@ -1,9 +1,9 @@
 //! Secrets, configs and their keys as text.
 
 use model::{
-    item::ItemKind,
+    cluster::sealed::KeyId,
     request::{ItemVersionView, ItemView, KeysView},
-    sealed::KeyId,
+    service::item::ItemKind,
 };
 use serde_json::Value;
 

@@ -1,10 +1,12 @@
 //! Jobs and crons as tables and pages.
 
 use model::{
-    cron::{Cron, CronRun, Missed, Overlap},
-    job::{JobStatus, OnLost},
     request::ServiceRow,
-    service::{Mode, Service},
+    service::{
+        Mode, Service,
+        cron::{Cron, CronRun, Missed, Overlap},
+        job::{JobStatus, OnLost},
+    },
     time::ClusterTime,
 };
 

@@ -1,6 +1,9 @@
 //! Issuers and deploy bindings, for people.
 
-use model::{binding::Binding, issuer::IssuerView, time::ClusterTime};
+use model::{
+    access::{binding::Binding, issuer::IssuerView},
+    time::ClusterTime,
+};
 
 use super::{age, table::Table};
 

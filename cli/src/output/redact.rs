@@ -4,7 +4,7 @@
 //! any text, so every field of free text is hidden, not only the environment. Paths stay, so the
 //! reader still sees what changes.
 
-use model::hidden::HIDDEN;
+use model::access::hidden::HIDDEN;
 use serde_json::Value;
 
 /// Fields that may contain a password, at any depth, with everything below them.

@@ -3,21 +3,21 @@
 use std::fmt::Display;
 
 use model::{
+    access::deployer::DeployTokenView,
     cluster::Token,
-    deployer::DeployTokenView,
-    freeze::FreezeView,
-    network::AddressPool,
-    node::Node,
+    node::{Node, freeze::FreezeView},
     registry::LoginKind,
     request::{
         EndpointsView, JoinerView, MemberStatus, NetworkView, NodeView, RegistrySaid, RegistryView,
         ServiceRow, TaskRow,
     },
-    route::IngressPort,
-    service::{ImagePin, Mode, Release, RolloutState, Service, ServiceSpec},
+    service::{
+        ImagePin, Mode, Release, RolloutState, Service, ServiceSpec,
+        task::{DesiredState, Exit, Health, Observed, PendingReason, TaskState},
+    },
     status::ReasonCode,
-    task::{DesiredState, Exit, Health, Observed, PendingReason, TaskState},
     time::ClusterTime,
+    traffic::{network::AddressPool, route::IngressPort},
 };
 
 use super::{age, event, table::Table};

@@ -3,13 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    container::{PortSpec, Protocol},
     id::{Generation, NodeId, ServiceId, TaskId},
     node::{Availability, Facts, Incarnation, Node, NodeSpec, NodeState},
     request::{NodeView, ServiceRow, TaskRow},
-    service::{Mode, Service, ServiceSpec, Slot, TemplateVersion},
+    service::{
+        Mode, Service, ServiceSpec, Slot, TemplateVersion,
+        container::{PortSpec, Protocol},
+        task::{DesiredState, Exit, Health, Inheritance, Observed, PendingReason, Task, TaskState},
+    },
     status::Message,
-    task::{DesiredState, Exit, Health, Inheritance, Observed, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
 
@@ -74,10 +76,10 @@ fn tasks_show_where_they_are_and_why_they_are_not_well() {
                 health,
                 restarts: 2,
                 exit: note.1.map(Box::new),
-                ports: vec![model::task::BoundPort {
+                ports: vec![model::service::task::BoundPort {
                     target: 80,
                     published: 32_768,
-                    protocol: model::container::Protocol::Tcp,
+                    protocol: model::service::container::Protocol::Tcp,
                 }],
                 ..Observed::default()
             },

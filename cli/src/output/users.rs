@@ -1,8 +1,7 @@
 //! Users, and what one may do, as people read them.
 
 use model::{
-    access::{Extent, Right, User, UserRole, Whoami},
-    identity::Identity,
+    access::{Extent, Right, User, UserRole, Whoami, identity::Identity},
     time::ClusterTime,
 };
 

@@ -3,10 +3,7 @@
 use std::path::PathBuf;
 
 use declaration::Problems;
-use model::{
-    item::ItemKind,
-    service::{Mode, ServiceSpec},
-};
+use model::service::{Mode, ServiceSpec, item::ItemKind};
 
 use super::{constraint, env_file, env_pair, file, flags, security, spread};
 use crate::{

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use declaration::Problems;
-use model::{
+use model::service::{
+    Failover, FailoverTo, Mode, RestartPolicy, ServiceSpec, UpdatePolicy,
     container::{ContainerSpec, Healthcheck},
     hook::Hook,
     probe::Probes,
-    service::{Failover, FailoverTo, Mode, RestartPolicy, ServiceSpec, UpdatePolicy},
 };
 
 use super::runtime;

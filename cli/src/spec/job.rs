@@ -3,12 +3,12 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use declaration::Problems;
-use model::{
+use model::service::{
+    Mode, RestartCondition, RestartPolicy, ServiceSpec,
     container::Healthcheck,
     cron::{CronSpec, Missed},
     job::JobPolicy,
     probe::Probes,
-    service::{Mode, RestartCondition, RestartPolicy, ServiceSpec},
 };
 
 use super::{create, file};

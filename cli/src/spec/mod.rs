@@ -158,14 +158,14 @@ fn plain_value(text: &str, dollar: &str) -> Result<String, String> {
 }
 
 /// Reads `spread=ATTRIBUTE`.
-fn spread(text: &str) -> Result<model::placement::Attribute, String> {
+fn spread(text: &str) -> Result<model::service::placement::Attribute, String> {
     let attribute = text
         .strip_prefix("spread=")
         .ok_or_else(|| format!("\"{text}\" is no preference; write spread=node.labels.KEY"))?;
-    attribute.parse().map_err(|error: model::placement::ParsePlacementError| error.to_string())
+    attribute.parse().map_err(|error: model::service::placement::ParsePlacementError| error.to_string())
 }
 
 /// Reads a constraint.
-fn constraint(text: &str) -> Result<model::placement::Constraint, String> {
-    model::placement::Constraint::of_swarm(text).map_err(|error| error.to_string())
+fn constraint(text: &str) -> Result<model::service::placement::Constraint, String> {
+    model::service::placement::Constraint::of_swarm(text).map_err(|error| error.to_string())
 }

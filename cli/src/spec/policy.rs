@@ -5,7 +5,7 @@ use std::path::Path;
 use declaration::{Problems, find_unknown, prune};
 use model::{
     policy::{BindGrant, PolicySpec, Quota, Selector},
-    security::capability_name,
+    service::security::capability_name,
     validate::validate_policy,
 };
 use serde_json::{Map, Value};

@@ -1,6 +1,6 @@
 //! Names, kernel settings, the terminal and the log driver, from flags.
 
-use model::runtime::{LogDriver, Runtime};
+use model::service::runtime::{LogDriver, Runtime};
 
 use crate::{args::RuntimeFlags, value};
 use declaration::Problems;

@@ -1,10 +1,12 @@
 //! The flags of what a container may do to its node.
 
 use model::{
-    container::ContainerSpec,
-    counted::GPU,
-    security::{Device, Security, capability_name},
-    service::ServiceSpec,
+    node::counted::GPU,
+    service::{
+        ServiceSpec,
+        container::ContainerSpec,
+        security::{Device, Security, capability_name},
+    },
 };
 
 use super::update::put_at_paths;

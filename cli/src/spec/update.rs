@@ -4,11 +4,13 @@ use std::{collections::BTreeMap, path::Path};
 
 use declaration::Problems;
 use model::{
-    container::{ContainerSpec, PortSpec, Protocol},
-    item::{FileMount, ItemKind},
-    placement::Placement,
-    route::IngressPort,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        container::{ContainerSpec, PortSpec, Protocol},
+        item::{FileMount, ItemKind},
+        placement::Placement,
+    },
+    traffic::route::IngressPort,
 };
 
 use super::{constraint, env_pair, file, flags, security, spread};

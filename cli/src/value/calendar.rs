@@ -13,7 +13,7 @@ use calcard::{
     },
 };
 use jiff::{Timestamp, tz::TimeZone};
-use model::freeze::Window;
+use model::node::freeze::Window;
 
 use super::{Wrong, window::point};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::probe::{Check, Diagnosis, DiagnosisBy, GrpcCheck, HttpCheck, Probe};
+use model::service::probe::{Check, Diagnosis, DiagnosisBy, GrpcCheck, HttpCheck, Probe};
 
 use super::{Wrong, duration, port_number, words};
 

@@ -7,7 +7,7 @@ use jiff::{
     civil::{DateTime, Time, Weekday},
     tz::TimeZone,
 };
-use model::{freeze::Window, time::ClusterTime};
+use model::{node::freeze::Window, time::ClusterTime};
 
 use super::Wrong;
 

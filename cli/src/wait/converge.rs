@@ -11,18 +11,18 @@ use std::{
 };
 
 use model::{
-    container::{ContainerSpec, PullPolicy},
     id::{NodeId, TaskId},
-    job::JobState,
     node::{NodeClass, NodeState},
     registry::{ImageName, tells_registry},
     request::ServiceView,
     service::{
         ImagePin, Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot,
         TemplateVersion,
+        container::{ContainerSpec, PullPolicy},
+        job::JobState,
+        task::{DesiredState, Health, Task, TaskState},
     },
     status::ReasonCode,
-    task::{DesiredState, Health, Task, TaskState},
 };
 
 use crate::output::{age, event, progress::Line, rows};

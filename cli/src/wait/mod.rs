@@ -17,15 +17,17 @@ use std::{
 use converge::{Expected, Judgement, Nodes, Verdict};
 use futures_util::FutureExt as _;
 use model::{
-    cron::{Cron, CronSpec},
     event::{Event, EventKind, Revision},
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeState},
     printable::on_one_line,
     request::{EndpointsView, ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
-    service::{Mode, Service, Slot},
+    service::{
+        Mode, Service, Slot,
+        cron::{Cron, CronSpec},
+        task::Task,
+    },
     status::{Message, ReasonCode},
-    task::Task,
 };
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Tells the user when a deployment has pinned a replica to its node.
 
-use model::{request::ServiceView, task::Task};
+use model::{request::ServiceView, service::task::Task};
 
 /// The notice about a replica that its data pins, if no earlier replica of the service was pinned.
 pub(super) fn notice(view: &ServiceView) -> Option<String> {

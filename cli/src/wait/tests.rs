@@ -3,18 +3,20 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    container::{Mount, MountSource},
     id::{Generation, NodeId, ServiceId, TaskId},
-    job::{JobPolicy, JobState, JobStatus},
     message,
     node::{NodeClass, NodeState},
     request::{PreviewedMove, ServiceView, TaskNode, TaskRow},
     service::{
         Canary, CanaryPolicy, ImagePin, Mode, Promotion, Release, ReleaseResult, Rollout, RolloutState,
         Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion,
+        container::{Mount, MountSource},
+        job::{JobPolicy, JobState, JobStatus},
+        task::{
+            DesiredState, Exit, FilterCount, Health, Inheritance, Observed, PendingReason, Task, TaskState,
+        },
     },
     status::Message,
-    task::{DesiredState, Exit, FilterCount, Health, Inheritance, Observed, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
 
@@ -352,7 +354,7 @@ fn replica_that_stays_beside_a_faulted_successor_holds_up_no_later_change() {
     };
     let service = Service { rollout: Some(done), ..service(1) };
     let expected = Expected { before: service.rollout.clone(), ..Expected::default() };
-    let fault = model::task::Fault { at: ClusterTime(6), message: Message::NONE };
+    let fault = model::service::task::Fault { at: ClusterTime(6), message: Message::NONE };
     let successor = Task { faulted: Some(Box::new(fault)), ..running(2, 1) };
     let tasks = vec![task(1, 1, 1, TaskState::Running), successor];
     assert_eq!(judged(service, tasks, &expected).verdict, Verdict::Converged);
@@ -448,7 +450,7 @@ fn a_first_deployment_that_is_repeated_between_two_crashes_has_not_arrived() {
     let seen = |ran: u64, healthy_since: ClusterTime| {
         let mut task = Task { healthy_since: Some(healthy_since), ..running(1, 1) };
         let ran = std::time::Duration::from_secs(ran);
-        task.observed.attempts.push(model::task::Attempt { ran, ..Default::default() });
+        task.observed.attempts.push(model::service::task::Attempt { ran, ..Default::default() });
         let service = Service { updated: ClusterTime(2), ..service(1) };
         let view = ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None };
         let is_steady =
@@ -471,7 +473,7 @@ fn short_work_that_is_repeated_after_its_delay_has_arrived_once_it_has_ended_wel
         service.templates.insert(service.template, Arc::new(template));
         let mut task = Task { healthy_since: Some(crate::output::age::now()), ..task(1, 1, 2, state) };
         let exit = Exit { code, ..Exit::default() };
-        task.observed.attempts.push(model::task::Attempt { exit, ..Default::default() });
+        task.observed.attempts.push(model::service::task::Attempt { exit, ..Default::default() });
         task.observed.restarts = 1;
         let view = ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None };
         let first = Expected { first: true, ..Expected::default() };

@@ -11,14 +11,16 @@ use std::{
 };
 
 use model::{
+    access::identity::{CertName, Identity, Role},
     event::{Event, EventKind, ObjectChange, Revision},
     id::{ClusterId, MemberId, ServiceId, TaskId},
-    identity::{CertName, Identity, Role},
+    node::session::LogFrame,
     request::{ApiError, Reply, Request, Response},
-    service::Slot,
-    session::LogFrame,
+    service::{
+        Slot,
+        task::{Health, TaskState},
+    },
     status::Message,
-    task::{Health, TaskState},
     time::{ClusterTime, WallTime},
 };
 use pki::{ClusterCa, KeyAndCsr};

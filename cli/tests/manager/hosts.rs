@@ -6,14 +6,16 @@ use std::sync::{
 };
 
 use model::{
+    access::identity::Identity,
     cluster::ObjectKind,
-    container::{Mount, MountSource},
     id::{Generation, MemberId, NodeId, ServiceId},
-    identity::Identity,
     message,
     node::Availability,
     request::{ApiError, ErrorCode, MemberStatus, Request, Response, ServiceRow},
-    service::Failover,
+    service::{
+        Failover,
+        container::{Mount, MountSource},
+    },
     time::ClusterTime,
     validate::Problem,
     volume::{MoveStep, UsedBackup, Volume, VolumeFailover, VolumeMove, VolumeSpec},

@@ -6,10 +6,9 @@ use cli::context::{Context, Contexts};
 use model::{
     id::ClusterId,
     message,
+    node::session::LogFrame,
     request::{ApiError, ErrorCode, Request, Response, ServiceView},
-    service::{Release, ReleaseResult, RolloutState, TemplateVersion},
-    session::LogFrame,
-    task::TaskState,
+    service::{Release, ReleaseResult, RolloutState, TemplateVersion, task::TaskState},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};

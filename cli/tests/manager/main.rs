@@ -20,17 +20,19 @@ use std::{
 use fake::{Ended, Manager, Site, service_event, task_runs, within};
 use model::{
     command::Answer,
-    cron::{Cron, CronSpec},
     event::ObjectChange,
     id::{CronId, Generation, NodeId, TaskId},
-    item::ItemKind,
-    job::{CronRunRef, JobPolicy, JobStatus},
     message,
+    node::session::LogFrame,
     request::{ApiError, ErrorCode, LogSource, Request, Response, ServiceRow},
-    service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState, Slot},
-    session::LogFrame,
+    service::{
+        Canary, CanaryPolicy, Promotion, Rollout, RolloutState, Slot,
+        cron::{Cron, CronSpec},
+        item::ItemKind,
+        job::{CronRunRef, JobPolicy, JobStatus},
+        task::{DesiredState, Task, TaskState},
+    },
     stack::NAMESPACE,
-    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
     validate::Problem,
 };

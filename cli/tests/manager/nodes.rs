@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use model::{
-    container::{Mount, MountSource},
-    cron::{Cron, CronSpec},
+    access::identity::Identity,
     id::{CronId, Generation, MemberId, ServiceId},
-    identity::Identity,
     request::{Request, Response, ServiceRow},
-    service::{Failover, Mode, ServiceSpec},
-    task::{Task, TaskState},
+    service::{
+        Failover, Mode, ServiceSpec,
+        container::{Mount, MountSource},
+        cron::{Cron, CronSpec},
+        task::{Task, TaskState},
+    },
     time::ClusterTime,
     volume::{Volume, VolumeSpec},
 };

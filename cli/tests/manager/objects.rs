@@ -3,12 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
+    access::identity::Identity,
     cluster::Member,
     command::Answer,
-    hook::Hook,
     id::{ClusterId, Generation, MemberId, NodeId, ServiceId, TaskId},
-    identity::Identity,
-    item::{FileMount, ItemKind, ItemSpec},
     message,
     node::{Facts, Incarnation, Node, NodeSpec, NodeState},
     request::{
@@ -16,9 +14,11 @@ use model::{
     },
     service::{
         Mode, Release, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
+        hook::Hook,
+        item::{FileMount, ItemKind, ItemSpec},
+        task::{DesiredState, Exit, Inheritance, Observed, Task, TaskState},
     },
     status::Message,
-    task::{DesiredState, Exit, Inheritance, Observed, Task, TaskState},
     time::ClusterTime,
 };
 

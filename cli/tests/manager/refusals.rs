@@ -3,7 +3,7 @@
 use model::{
     policy::{Policy, PolicySpec},
     request::{Request, Response},
-    task::TaskState,
+    service::task::TaskState,
 };
 
 use crate::{fake::Site, objects::view, standing, unexpected};
@@ -18,7 +18,7 @@ async fn check(site: &Site, lines: &[&str], words: &str) {
             Ok(Response::Policies(vec![Policy {
                 spec,
                 generation: Default::default(),
-                by: model::identity::Identity::Manager(model::id::MemberId(1)),
+                by: model::access::identity::Identity::Manager(model::id::MemberId(1)),
                 set: Default::default(),
             }]))
         }

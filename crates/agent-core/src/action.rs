@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mesh::control::MeshConfig;
 use model::{
+    cluster::sealed::Clear,
     exec::Exec,
     id::{ServiceId, TaskId},
-    item::FileMode,
-    sealed::Clear,
-    session::{AgentMessage, LogOptions},
+    node::session::{AgentMessage, LogOptions},
+    service::item::FileMode,
     time::Instant,
 };
 

@@ -6,11 +6,13 @@ use std::{
 };
 
 use model::{
+    cluster::restore::Checkpoint,
     id::{ClusterId, NodeId, TaskId},
-    node::Facts,
-    restore::Checkpoint,
-    session::{AgentMessage, Fence},
-    task::Observed,
+    node::{
+        Facts,
+        session::{AgentMessage, Fence},
+    },
+    service::task::Observed,
     time::Instant,
 };
 use rand::{RngExt, SeedableRng};

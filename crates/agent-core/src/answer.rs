@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{session::Assignment, task::TaskState, time::Instant};
+use model::{node::session::Assignment, service::task::TaskState, time::Instant};
 
 use model::{
     message,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use model::{
     id::{ClusterId, NodeId, TaskId},
-    session::{Assignment, AssignmentSet, Fence, set_hash},
+    node::session::{Assignment, AssignmentSet, Fence, set_hash},
 };
 
 use planted::Bug;

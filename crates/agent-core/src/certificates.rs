@@ -11,7 +11,7 @@ use std::{
 
 use model::{
     message,
-    session::{AgentMessage, PortCertificate},
+    node::session::{AgentMessage, PortCertificate},
     status::Message,
     time::Instant,
 };

@@ -3,8 +3,8 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use model::{
+    service::task::{BoundPort, Health},
     status::Message,
-    task::{BoundPort, Health},
     time::Instant,
 };
 
@@ -82,7 +82,7 @@ pub(crate) struct Container {
     /// By the engine's names of its networks.
     pub addresses: Vec<(String, Ipv4Addr)>,
     /// What the engine showed of the container's mounts; `None` until the container has run.
-    pub storage: Option<model::storage::Storage>,
+    pub storage: Option<model::service::storage::Storage>,
 }
 
 impl Container {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{id::TaskId, task::Health, time::Instant};
+use model::{id::TaskId, service::task::Health, time::Instant};
 use planted::Bug;
 
 use crate::{

@@ -7,17 +7,19 @@
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use model::{
-    container::ContainerSpec,
     id::TaskId,
     message,
-    probe::Diagnosis,
+    node::session::ImageSource,
     registry::{DefaultRegistry, Login},
-    route::NetworkRoute,
-    service::ImagePin,
-    session::ImageSource,
+    service::{
+        ImagePin,
+        container::ContainerSpec,
+        probe::Diagnosis,
+        storage::{SlotData, Storage},
+        task::{BoundPort, Exit, Health},
+    },
     status::Message,
-    storage::{SlotData, Storage},
-    task::{BoundPort, Exit, Health},
+    traffic::route::NetworkRoute,
 };
 
 use crate::labels::Labels;

@@ -4,11 +4,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use model::{
     id::TaskId,
-    node::Facts,
-    route::RouteVersion,
-    session::{ManagerMessage, Seen},
+    node::{
+        Facts,
+        session::{ManagerMessage, Seen},
+    },
     status::Message,
-    traffic::ServiceCounts,
+    traffic::{ServiceCounts, route::RouteVersion},
 };
 
 use crate::engine::{ContainerChange, ContainerView, EngineError, OpOutcome};

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use model::{container::ContainerSpec, message, status::Message, task::Exit};
+use model::{
+    message,
+    service::{container::ContainerSpec, task::Exit},
+    status::Message,
+};
 
 /// POSIX and Linux names of the signals 1 to 31.
 const SIGNALS: [&str; 31] = [
@@ -85,7 +89,7 @@ pub(crate) fn seconds(duration: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use model::container::Resources;
+    use model::service::container::Resources;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use model::{
     id::TaskId,
     message,
-    session::{AgentMessage, FetchWish},
+    node::session::{AgentMessage, FetchWish},
     status::Message,
     time::Instant,
 };

@@ -12,10 +12,12 @@ use std::{
 
 use model::{
     id::TaskId,
-    item::{ItemKind, TaskFile},
     message,
-    session::{AgentMessage, FileAnswer},
-    task::TaskState,
+    node::session::{AgentMessage, FileAnswer},
+    service::{
+        item::{ItemKind, TaskFile},
+        task::TaskState,
+    },
     time::Instant,
 };
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use model::{
     hash::Fnv,
     id::{ClusterId, NodeId, ServiceId, TaskId},
+    node::session::Assignment,
     service::TemplateVersion,
-    session::Assignment,
 };
 
 /// The label that names the cluster; together with [`NODE`] it selects this node's containers.

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use model::{id::TaskId, message, session::AgentMessage, time::Instant};
+use model::{id::TaskId, message, node::session::AgentMessage, time::Instant};
 
 use crate::{action::Action, agent::Agent, container::Phase, task::Task};
 

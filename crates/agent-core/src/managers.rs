@@ -1,13 +1,15 @@
 //! The conversation with the manager: greeting, desired sets, questions.
 
 use model::{
-    container::Mount,
+    cluster::restore::{Checkpoint, RunningTask},
     id::TaskId,
+    node::session::{AgentMessage, Assignment, AssignmentSet, Fence, ManagerMessage, PROTOCOL, TaskReport},
     registry::DefaultRegistry,
-    restore::{Checkpoint, RunningTask},
-    session::{AgentMessage, Assignment, AssignmentSet, Fence, ManagerMessage, PROTOCOL, TaskReport},
+    service::{
+        container::Mount,
+        task::{DesiredState, Observed, TaskState},
+    },
     status::Message,
-    task::{DesiredState, Observed, TaskState},
     time::Instant,
 };
 
@@ -213,7 +215,7 @@ impl Agent {
         self.session_ended(now);
     }
 
-    fn learn(&mut self, managers: Vec<model::session::ManagerAddress>) {
+    fn learn(&mut self, managers: Vec<model::node::session::ManagerAddress>) {
         self.pending.managers |= self.session.learn(managers);
     }
 

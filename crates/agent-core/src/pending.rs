@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{id::TaskId, restore::Checkpoint, session::Assignment};
+use model::{cluster::restore::Checkpoint, id::TaskId, node::session::Assignment};
 
 /// Writes that are collected during one input, and gates that wait for earlier ones.
 #[derive(Debug, Default)]

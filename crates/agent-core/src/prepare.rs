@@ -3,11 +3,10 @@
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use model::{
-    container::PullPolicy,
     message,
+    node::session::{Assignment, FetchWish},
     registry::{DefaultRegistry, tells_registry, where_from},
-    service::ImagePin,
-    session::{Assignment, FetchWish},
+    service::{ImagePin, container::PullPolicy},
     status::Message,
 };
 

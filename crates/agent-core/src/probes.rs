@@ -11,9 +11,11 @@ use std::{net::Ipv4Addr, time::Duration};
 use model::{
     id::TaskId,
     message,
-    probe::{Check, Probe, Probes},
+    service::{
+        probe::{Check, Probe, Probes},
+        task::Health,
+    },
     status::Message,
-    task::Health,
     time::Instant,
 };
 use planted::Bug;

@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     id::TaskId,
+    node::session::{AgentMessage, ImageSource},
     registry::Login,
-    session::{AgentMessage, ImageSource},
     time::Instant,
 };
 

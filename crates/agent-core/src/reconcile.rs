@@ -9,11 +9,13 @@
 use std::time::Duration;
 
 use model::{
-    container::{ContainerSpec, MountSource},
     id::ClusterId,
-    session::Assignment,
-    task::Health,
-    template::TaskFacts,
+    node::session::Assignment,
+    service::{
+        container::{ContainerSpec, MountSource},
+        task::Health,
+        template::TaskFacts,
+    },
     time::Instant,
 };
 

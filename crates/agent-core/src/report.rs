@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     id::TaskId,
-    session::TaskReport,
-    task::{Health, Observed, TaskState},
+    node::session::TaskReport,
+    service::task::{Health, Observed, TaskState},
     time::Instant,
 };
 

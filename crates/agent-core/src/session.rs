@@ -7,7 +7,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use model::{
-    session::{AgentMessage, ManagerAddress},
+    node::session::{AgentMessage, ManagerAddress},
     time::Instant,
 };
 use rand::RngExt;

@@ -6,10 +6,12 @@
 use std::cmp::Reverse;
 
 use model::{
-    container::ContainerSpec,
     hash::Fnv,
-    session::Assignment,
-    storage::{SlotData, Storage},
+    node::session::Assignment,
+    service::{
+        container::ContainerSpec,
+        storage::{SlotData, Storage},
+    },
 };
 
 use crate::{

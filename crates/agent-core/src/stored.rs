@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use mesh::control::MeshConfig;
 use model::{
+    cluster::restore::Checkpoint,
     id::TaskId,
-    restore::Checkpoint,
-    session::{Assignment, Fence, ManagerAddress},
-    task::Observed,
+    node::session::{Assignment, Fence, ManagerAddress},
+    service::task::Observed,
 };
 use serde::{Deserialize, Serialize};
 

@@ -6,14 +6,16 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
-    container::ContainerSpec,
     id::{ServiceId, TaskId},
     message,
-    probe::Diagnosis,
-    service::RestartCondition,
-    session::Assignment,
+    node::session::Assignment,
+    service::{
+        RestartCondition,
+        container::ContainerSpec,
+        probe::Diagnosis,
+        task::{Attempt, DesiredState, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, TaskState},
+    },
     status::Message,
-    task::{Attempt, DesiredState, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, TaskState},
     time::Instant,
 };
 use rand_chacha::ChaCha8Rng;

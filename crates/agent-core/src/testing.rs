@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use model::{
-    container::ContainerSpec,
     id::{ClusterId, NodeId, ServiceId, TaskId},
-    node::Incarnation,
+    node::{
+        Incarnation,
+        session::{Assignment, Fence},
+    },
     registry::DefaultRegistry,
-    service::{RestartPolicy, Slot, TemplateVersion},
-    session::{Assignment, Fence},
-    task::DesiredState,
+    service::{RestartPolicy, Slot, TemplateVersion, container::ContainerSpec, task::DesiredState},
 };
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(1);

@@ -8,16 +8,22 @@ use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
 use mesh::control::{LocalTask, MeshConfig};
 use model::{
-    acme::Challenge,
-    container::ContainerSpec,
+    cluster::sealed::Clear,
     id::{NodeId, ServiceId, TaskId},
-    route::{IngressPort, NetworkAddress, NetworkRoute, PeerRoute, RouteTable, RouteVersion, ServiceRoute},
-    sealed::Clear,
-    session::{AgentMessage, Assignment, RouteChange, Seen},
+    node::session::{AgentMessage, Assignment, RouteChange, Seen},
+    service::{
+        container::ContainerSpec,
+        task::{DesiredState, Health},
+    },
     stack::NAMESPACE,
-    task::{DesiredState, Health},
     time::Instant,
-    traffic::ServiceCounts,
+    traffic::{
+        ServiceCounts,
+        acme::Challenge,
+        route::{
+            IngressPort, NetworkAddress, NetworkRoute, PeerRoute, RouteTable, RouteVersion, ServiceRoute,
+        },
+    },
 };
 
 use model::{message, status::Message};
@@ -266,7 +272,9 @@ impl Agent {
     /// Whether a task may be stopped now; else when to look again.
     pub(crate) fn drained(&mut self, id: TaskId, now: Instant) -> Result<(), Instant> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
-        let Some(limit) = task.spec().map(model::container::ContainerSpec::drain) else { return Ok(()) };
+        let Some(limit) = task.spec().map(model::service::container::ContainerSpec::drain) else {
+            return Ok(());
+        };
         match task.drain {
             _ if !self.traffic.up || limit.is_zero() => Ok(()),
             Drain::Done => Ok(()),

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use model::{
-    container::{ContainerSpec, Mount, MountSource},
     id::{ClusterId, NodeId, TaskId},
     printable::on_one_line,
-    service::Slot,
-    task::TaskState,
+    service::{
+        Slot,
+        container::{ContainerSpec, Mount, MountSource},
+        task::TaskState,
+    },
     time::Instant,
-    volume_copy::missing_message,
+    volume::copy::missing_message,
 };
 
 use model::{

@@ -12,7 +12,7 @@ use agent_core::{
 };
 use model::{
     id::TaskId,
-    task::{DesiredState, Observed, TaskState},
+    service::task::{DesiredState, Observed, TaskState},
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

@@ -10,12 +10,14 @@ use agent_core::{
     event::Event,
 };
 use model::{
-    container::ContainerSpec,
+    cluster::sealed::Clear,
     id::TaskId,
-    item::{FileMode, FileMount, TaskFile},
-    sealed::Clear,
-    session::{AgentMessage, Assignment, FileAnswer, ManagerMessage},
-    task::{DesiredState, TaskState},
+    node::session::{AgentMessage, Assignment, FileAnswer, ManagerMessage},
+    service::{
+        container::ContainerSpec,
+        item::{FileMode, FileMount, TaskFile},
+        task::{DesiredState, TaskState},
+    },
 };
 use world::{World, assignment};
 

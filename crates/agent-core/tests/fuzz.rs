@@ -8,7 +8,7 @@ use std::time::Duration;
 use fuzz::Fuzz;
 use model::{
     id::TaskId,
-    session::{ManagerAddress, ManagerMessage},
+    node::session::{ManagerAddress, ManagerMessage},
 };
 use proto::codec::{decode, encode};
 use world::{World, assignment};
@@ -38,7 +38,7 @@ fn fuzz_manager_messages() {
     let mut left = LIFE;
     let said = [
         ManagerMessage::Welcome {
-            protocol: model::session::PROTOCOL,
+            protocol: model::node::session::PROTOCOL,
             fence: world.fence,
             heartbeat: Duration::from_secs(1),
             managers: vec![ManagerAddress { id: model::id::MemberId(2), address: "m2:1".into() }],

@@ -6,11 +6,9 @@ use std::{sync::Arc, time::Duration};
 
 use agent_core::{action::Action, engine::EngineCall};
 use model::{
-    container::ContainerSpec,
     id::TaskId,
-    service::{RestartCondition, RestartPolicy},
-    session::{AgentMessage, Assignment, ManagerMessage},
-    task::TaskState,
+    node::session::{AgentMessage, Assignment, ManagerMessage},
+    service::{RestartCondition, RestartPolicy, container::ContainerSpec, task::TaskState},
     time::Instant,
 };
 use world::{World, assignment};

@@ -11,12 +11,14 @@ use agent_core::{
 };
 use mesh::control::MeshConfig;
 use model::{
-    container::ContainerSpec,
+    cluster::sealed::Clear,
     id::{NetworkId, ServiceId, TaskId},
-    route::{HttpPort, IngressPort, NetworkRoute, PortTls, RouteVersion, ServiceRoute},
-    sealed::Clear,
-    session::{AgentMessage, ManagerMessage, PortCertificate, RouteChange},
-    task::{DesiredState, Health},
+    node::session::{AgentMessage, ManagerMessage, PortCertificate, RouteChange},
+    service::{
+        container::ContainerSpec,
+        task::{DesiredState, Health},
+    },
+    traffic::route::{HttpPort, IngressPort, NetworkRoute, PortTls, RouteVersion, ServiceRoute},
 };
 use world::{World, assignment};
 

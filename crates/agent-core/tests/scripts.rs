@@ -14,14 +14,16 @@ use agent_core::{
     event::Event,
 };
 use model::{
-    container::{ContainerSpec, Mount, MountSource, PullPolicy},
     exec::{Exec, Work},
     id::TaskId,
-    probe::{Check, Diagnosis, DiagnosisBy, Probe},
+    node::session::{FetchWish, LogOptions, ManagerAddress, ManagerMessage},
     registry::DefaultRegistry,
-    service::{ImagePin, RestartCondition, RestartPolicy},
-    session::{FetchWish, LogOptions, ManagerAddress, ManagerMessage},
-    task::{DesiredState, Health},
+    service::{
+        ImagePin, RestartCondition, RestartPolicy,
+        container::{ContainerSpec, Mount, MountSource, PullPolicy},
+        probe::{Check, Diagnosis, DiagnosisBy, Probe},
+        task::{DesiredState, Health},
+    },
     volume::{DataTask, DataWork},
 };
 use world::{World, assignment, print};
@@ -51,7 +53,7 @@ fn every_script_tells_what_happens() {
 fn an_agent_leaves_a_manager_of_an_unsupported_protocol() {
     let mut world = World::new(1);
     world.connect();
-    let (protocol, heartbeat) = (model::session::PROTOCOL - 1, Duration::from_secs(1));
+    let (protocol, heartbeat) = (model::node::session::PROTOCOL - 1, Duration::from_secs(1));
     world.say(ManagerMessage::Welcome { protocol, fence: world.fence, heartbeat, managers: Vec::new() });
     assert!(!world.agent.is_in_session() && world.connection.is_none());
 }

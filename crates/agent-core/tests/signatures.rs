@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use agent_core::{action::Action, engine::EngineCall};
 use model::{
-    container::ContainerSpec, id::TaskId, session::Assignment, signature::ImageSignature, task::TaskState,
+    id::TaskId,
+    node::session::Assignment,
+    service::{container::ContainerSpec, task::TaskState},
+    signature::ImageSignature,
 };
 use world::{World, assignment};
 

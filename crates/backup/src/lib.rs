@@ -18,7 +18,7 @@ pub mod file;
 use std::io::{self, Read, Write};
 
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, Recipient, secrecy::SecretString};
-use model::{
+use model::cluster::{
     backup::{BackupView, SealTo, short_key},
     sealed::{Clear, KeyId},
 };

@@ -8,10 +8,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use control::{Control, IdSource};
 use model::{
+    access::identity::{Identity, JoinRole},
     cluster::{Authority, ClusterSettings, Token},
     command::{Command, Entry},
     id::{ClusterId, MemberId, NodeId, ServiceId, TokenId},
-    identity::{Identity, JoinRole},
     node::{Facts, Incarnation, NodeSpec},
     service::{Mode, ServiceSpec},
     time::ClusterTime,

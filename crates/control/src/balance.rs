@@ -8,8 +8,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    service::{Mode, Service},
-    task::Task,
+    service::{Mode, Service, task::Task},
 };
 use store::Store;
 

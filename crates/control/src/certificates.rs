@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    acme::{Acme, Certificate, authority_for},
-    item::ItemKind,
     message,
     request::Waiting,
-    route::IngressPort,
-    service::Service,
+    service::{Service, item::ItemKind},
     status::Message,
     time::ClusterTime,
+    traffic::{
+        acme::{Acme, Certificate, authority_for},
+        route::IngressPort,
+    },
 };
 use store::Store;
 

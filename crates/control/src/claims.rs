@@ -25,8 +25,10 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     message,
     node::{Availability, Node, NodeState},
-    service::{Service, Slot, TaskTemplate, TemplateVersion},
-    task::{Inheritance, PendingReason, Task, TaskState},
+    service::{
+        Service, Slot, TaskTemplate, TemplateVersion,
+        task::{Inheritance, PendingReason, Task, TaskState},
+    },
     time::ClusterTime,
 };
 use store::Store;

@@ -10,8 +10,7 @@ use std::{
 
 use model::{
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
-    service::{Mode, Service, Slot},
-    task::Task,
+    service::{Mode, Service, Slot, task::Task},
     time::ClusterTime,
 };
 use store::{Change, Store};

@@ -1,12 +1,16 @@
 //! Who has the devices and counted resources that a task waits for, in words.
 
 use model::{
-    counted::{GPU, is_device, is_one_of},
     message,
-    node::{Availability, Node, NodeState},
-    service::TaskTemplate,
+    node::{
+        Availability, Node, NodeState,
+        counted::{GPU, is_device, is_one_of},
+    },
+    service::{
+        TaskTemplate,
+        task::{PendingReason, Task},
+    },
     status::{Message, Reason},
-    task::{PendingReason, Task},
 };
 use store::Store;
 

@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use model::{
     command::Decision,
-    cron::{Cron, CronStep, MAX_BESIDE, Overlap, RunState},
     id::{CronId, ServiceId},
-    job::{JobState, JobStatus},
     message,
-    service::Service,
+    service::{
+        Service,
+        cron::{Cron, CronStep, MAX_BESIDE, Overlap, RunState},
+        job::{JobState, JobStatus},
+        task::Task,
+    },
     status::Message,
-    task::Task,
     time::ClusterTime,
 };
 use planted::Bug;

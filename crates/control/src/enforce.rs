@@ -3,10 +3,8 @@
 use model::{
     message,
     node::{Availability, NodeState},
-    placement::Constraint,
-    service::{ReleaseResult, Service, TemplateVersion},
+    service::{ReleaseResult, Service, TemplateVersion, placement::Constraint, task::Task},
     status::Message,
-    task::Task,
 };
 use store::Store;
 

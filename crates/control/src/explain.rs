@@ -5,18 +5,20 @@
 use std::{cell::OnceCell, collections::BTreeSet, time::Duration};
 
 use model::{
-    alert::Delivery,
-    deployer::DeployToken,
-    external::address_of,
+    access::deployer::DeployToken,
+    cluster::alert::Delivery,
     id::NodeId,
-    job::JobStatus,
     message,
     node::{Availability, MAX_VOLUMES, Node, NodeClass, NodeState},
     request::{Aspect, Waiting},
-    service::{Mode, Promotion, RolloutState, Service, Slot},
+    service::{
+        Mode, Promotion, RolloutState, Service, Slot,
+        job::JobStatus,
+        task::{DesiredState, Health, Task, TaskState},
+    },
     status::{Message, ReasonCode, SubjectKind, optional},
-    task::{DesiredState, Health, Task, TaskState},
     time::ClusterTime,
+    traffic::external::address_of,
     version::is_unsupported,
     volume::Volume,
 };

@@ -2,13 +2,15 @@
 
 use jiff::{Timestamp, tz::TimeZoneDatabase};
 use model::{
-    cron::{Cron, CronRun, Missed, Overlap, RunState},
-    job::{JobState, JobStatus},
     message,
     request::Waiting,
-    service::{Mode, Service},
+    service::{
+        Mode, Service,
+        cron::{Cron, CronRun, Missed, Overlap, RunState},
+        job::{JobState, JobStatus},
+        task::TaskState,
+    },
     status::{Message, ReasonCode, SubjectKind, optional},
-    task::TaskState,
     time::ClusterTime,
 };
 use store::Store;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use model::{
     message,
     node::Node,
+    service::task::{Attempt, STEADY_RUN, Task, TaskState},
     status::Message,
-    task::{Attempt, STEADY_RUN, Task, TaskState},
     time::ClusterTime,
 };
 use store::Store;

@@ -6,10 +6,10 @@ use model::{
     message,
     node::{Node, NodeState, problem_certificate, unfit_certificate},
     request::Waiting,
-    route::{IngressPort, PortTls},
     service::{Service, ServiceSpec},
     stack::NAMESPACE,
     status::{Message, Reason, ReasonCode},
+    traffic::route::{IngressPort, PortTls},
 };
 use store::Store;
 

@@ -7,13 +7,11 @@ use std::time::Duration;
 use model::{
     cluster::UNKNOWN_HOME,
     id::{NodeId, ServiceId},
-    job::JobStatus,
     message,
     node::{NodeClass, NodeState},
     request::Waiting,
-    service::{Failover, FailoverTo, Mode, Service, ServiceSpec, Slot},
+    service::{Failover, FailoverTo, Mode, Service, ServiceSpec, Slot, job::JobStatus, task::Task},
     status::{Message, SubjectKind},
-    task::Task,
     time::ClusterTime,
     volume::{MoveStep, Snapshot, UsedBackup, Volume, VolumeMove, set_aside_of},
 };

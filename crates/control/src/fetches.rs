@@ -8,9 +8,8 @@ use std::{
 use model::{
     id::{NodeId, ServiceId},
     message,
-    service::{Service, TaskTemplate, TemplateVersion},
+    service::{Service, TaskTemplate, TemplateVersion, task::Task},
     status::Message,
-    task::Task,
     time::ClusterTime,
 };
 use store::Store;

@@ -11,15 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     cluster::UNKNOWN_HOME,
     id::NodeId,
-    item::{FileMount, ItemKind},
-    job::JobStatus,
     message,
     node::{Node, NodeClass, NodeState},
-    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
+    service::{
+        Mode, Service, ServiceSpec, Slot, TaskTemplate,
+        item::{FileMount, ItemKind},
+        job::JobStatus,
+        task::{Task, TaskState},
+    },
     status::Message,
-    task::{Task, TaskState},
-    volume::{MoveStep, VolumeMove},
-    volume_copy::confirm_command,
+    volume::{MoveStep, VolumeMove, copy::confirm_command},
 };
 use store::Store;
 

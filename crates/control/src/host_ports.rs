@@ -3,13 +3,15 @@
 //! new in it.
 
 use model::{
-    container::{PortSpec, Protocol},
     message,
     node::Node,
-    route::changed_target,
-    service::{Rollout, Service, ServiceSpec},
+    service::{
+        Rollout, Service, ServiceSpec,
+        container::{PortSpec, Protocol},
+    },
     stack::NAMESPACE,
     status::Message,
+    traffic::route::changed_target,
     validate::Problem,
 };
 use store::Store;

@@ -11,9 +11,11 @@ use model::{
     id::TaskId,
     message,
     node::NodeState,
-    service::{Mode, Service, Slot, TaskTemplate},
+    service::{
+        Mode, Service, Slot, TaskTemplate,
+        task::{Task, TaskState},
+    },
     status::Message,
-    task::{Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;

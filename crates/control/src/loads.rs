@@ -2,9 +2,11 @@
 //! (`volume restore --hook`, or a failover), or by a migration.
 
 use model::{
-    container::ContainerSpec,
-    service::{RolloutState, Service, Slot},
-    task::{Task, TaskState},
+    service::{
+        RolloutState, Service, Slot,
+        container::ContainerSpec,
+        task::{Task, TaskState},
+    },
     time::ClusterTime,
     volume::{MoveStep, VolumeMove, VolumeSpec},
 };

@@ -6,16 +6,18 @@
 
 use model::{
     command::Decision,
-    container::{Mount, MountSource},
     id::NodeId,
     message,
     node::NodeState,
     policy::places::clean,
-    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
+    service::{
+        Mode, Service, ServiceSpec, Slot, TaskTemplate,
+        container::{Mount, MountSource},
+        storage::{FormerHome, LocalData, PreviousRun, SlotData, Storage},
+        task::Task,
+    },
     stack::NAMESPACE,
     status::Message,
-    storage::{FormerHome, LocalData, PreviousRun, SlotData, Storage},
-    task::Task,
 };
 use planted::Bug;
 use store::Store;

@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 
 use model::{
-    external::address_of,
-    job::JobState,
     message,
-    service::{Service, ServiceSpec},
+    service::{
+        Service, ServiceSpec,
+        job::JobState,
+        task::{Task, TaskState},
+    },
     status::Message,
-    task::{Task, TaskState},
     time::ClusterTime,
+    traffic::external::address_of,
 };
 use store::Store;
 

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use model::{
     id::NodeId,
-    service::{RolloutState, Service},
-    task::Task,
+    service::{RolloutState, Service, task::Task},
     time::ClusterTime,
 };
 use store::Store;

@@ -11,9 +11,11 @@ use model::{
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     message,
     node::{Availability, NodeClass, NodeState},
-    service::{Service, Slot, TaskTemplate, TemplateVersion},
+    service::{
+        Service, Slot, TaskTemplate, TemplateVersion,
+        task::{Inheritance, PendingReason, Task},
+    },
     status::{Message, ReasonCode},
-    task::{Inheritance, PendingReason, Task},
     time::ClusterTime,
 };
 use rustc_hash::FxHashMap;

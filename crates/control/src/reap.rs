@@ -7,9 +7,11 @@ use model::{
     id::TokenId,
     message,
     node::NodeState,
-    service::Service,
+    service::{
+        Service,
+        task::{Task, TaskState},
+    },
     stack::{KEPT_FOR_USERS, NAMESPACE},
-    task::{Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;

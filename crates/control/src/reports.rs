@@ -10,8 +10,7 @@ use std::{collections::BTreeSet, time::Duration};
 use model::{
     id::NodeId,
     node::NodeState,
-    service::{Service, Slot},
-    task::Task,
+    service::{Service, Slot, task::Task},
 };
 
 use crate::pass::{Key, Pass};

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use model::{
     id::NodeId,
-    job::OnLost,
-    service::Service,
-    task::{Inheritance, Task, TaskState},
+    service::{
+        Service,
+        job::OnLost,
+        task::{Inheritance, Task, TaskState},
+    },
     time::ClusterTime,
 };
 

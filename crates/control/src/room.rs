@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     command::Decision,
-    container::ContainerSpec,
     id::{NodeId, ServiceId, TaskId},
     message,
     node::{Availability, Node, NodeSpec, NodeState},
-    service::{Service, Slot, TaskTemplate, TemplateVersion},
+    service::{
+        Service, Slot, TaskTemplate, TemplateVersion,
+        container::ContainerSpec,
+        task::{DesiredState, Task},
+    },
     status::{Message, ReasonCode},
-    task::{DesiredState, Task},
     time::ClusterTime,
 };
 use store::Store;

@@ -10,16 +10,20 @@ use std::{
 
 use model::{
     id::{NetworkId, NodeId, TaskId},
-    item::ItemKind,
     message,
-    network::{Network, base_of},
     node::{Node, NodeClass, NodeState},
-    route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
-    service::{Service, Slot},
+    service::{
+        Service, Slot,
+        item::ItemKind,
+        task::{DesiredState, Health, Task, TaskState},
+        template::TaskFacts,
+    },
     stack::NAMESPACE,
     status::Message,
-    task::{DesiredState, Health, Task, TaskState},
-    template::TaskFacts,
+    traffic::{
+        network::{Network, base_of},
+        route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
+    },
 };
 use store::Store;
 

@@ -7,9 +7,9 @@ use model::{
     node::{Node, NodeState},
     service::{
         CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TaskTemplate, TemplateVersion,
+        task::{DesiredState, Task, TaskState},
     },
     status::Message,
-    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;

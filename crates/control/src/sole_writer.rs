@@ -8,14 +8,16 @@
 //! - Jobs that write to one volume take turns.
 
 use model::{
-    container::{ContainerSpec, Mount, MountSource},
     id::NodeId,
     message,
     node::NodeState,
-    service::{Rollout, Service, Slot, TaskTemplate},
+    service::{
+        Rollout, Service, Slot, TaskTemplate,
+        container::{ContainerSpec, Mount, MountSource},
+        storage::{SlotData, Storage},
+        task::{Task, TaskState},
+    },
     status::Message,
-    storage::{SlotData, Storage},
-    task::{Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;

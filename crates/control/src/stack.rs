@@ -7,11 +7,13 @@
 use std::cell::OnceCell;
 
 use model::{
+    access::identity::Identity,
     command::Decision,
-    identity::Identity,
     message,
-    release::{Release, ReleaseResult},
-    service::{FailureAction, RolloutState, Service, ServiceSpec},
+    service::{
+        FailureAction, RolloutState, Service, ServiceSpec,
+        release::{Release, ReleaseResult},
+    },
     stack::{Deployment, deployment},
     status::Message,
     time::ClusterTime,

@@ -10,11 +10,13 @@ use std::collections::BTreeMap;
 
 use model::{
     command::Decision,
-    container::Protocol,
     message, policy,
-    service::{RolloutState, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
+    service::{
+        RolloutState, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder,
+        container::Protocol,
+        task::{PendingReason, Task},
+    },
     status::Message,
-    task::{PendingReason, Task},
     time::ClusterTime,
 };
 

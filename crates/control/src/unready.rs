@@ -11,11 +11,13 @@
 use std::time::Duration;
 
 use model::{
-    container::ContainerSpec,
     message,
     node::Availability,
-    service::{Rollout, Service, Slot},
-    task::{Health, Task, TaskState},
+    service::{
+        Rollout, Service, Slot,
+        container::ContainerSpec,
+        task::{Health, Task, TaskState},
+    },
     time::ClusterTime,
 };
 

@@ -12,8 +12,10 @@
 
 use model::{
     node::{Availability, Node, NodeState},
-    service::{Service, Slot},
-    task::{DesiredState, Task},
+    service::{
+        Service, Slot,
+        task::{DesiredState, Task},
+    },
 };
 use store::Store;
 

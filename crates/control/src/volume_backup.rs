@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use model::{
-    freeze::Window,
     id::NodeId,
     message,
-    node::{Node, NodeClass, NodeState},
+    node::{Node, NodeClass, NodeState, freeze::Window},
     request::Waiting,
-    service::{FailoverTo, Service},
+    service::{FailoverTo, Service, task::TaskState},
     status::SubjectKind,
-    task::TaskState,
     time::ClusterTime,
     volume::{Volume, copy_of},
 };
@@ -140,8 +138,8 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
 #[cfg(test)]
 mod tests {
     use model::{
+        access::identity::Identity,
         id::Generation,
-        identity::Identity,
         volume::{BackupPlan, VolumeSpec},
     };
 

@@ -7,11 +7,12 @@
 use model::{
     id::NodeId,
     message,
-    service::{FailoverTo, Service, Slot, TaskTemplate},
+    service::{FailoverTo, Service, Slot, TaskTemplate, task::Task},
     status::Message,
-    task::Task,
-    volume::VolumeSpec,
-    volume_copy::{CopyState, confirm_command},
+    volume::{
+        VolumeSpec,
+        copy::{CopyState, confirm_command},
+    },
 };
 use planted::Bug;
 use store::Store;

@@ -4,9 +4,11 @@ use model::{
     id::NodeId,
     message,
     node::Node,
-    service::{Service, Slot},
+    service::{
+        Service, Slot,
+        task::{Task, TaskState},
+    },
     status::{Message, ObjectRef, SubjectKind},
-    task::{Task, TaskState},
 };
 use store::Store;
 

@@ -10,13 +10,15 @@
 use std::collections::BTreeMap;
 
 use model::{
-    container::{Mount, MountSource},
     message,
     node::Node,
-    service::{Mode, Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
+    service::{
+        Mode, Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion, UpdateOrder,
+        container::{Mount, MountSource},
+        task::Task,
+    },
     stack::NAMESPACE,
     status::Message,
-    task::Task,
     validate::Problem,
 };
 use store::Store;

@@ -8,10 +8,12 @@ use common::{World, facts};
 use model::{
     cluster::Object,
     command::Command,
-    container::{Mount, MountSource},
     id::{NodeId, ServiceId},
     node::{Availability, NodeSpec},
-    service::{Mode, ServiceSpec},
+    service::{
+        Mode, ServiceSpec,
+        container::{Mount, MountSource},
+    },
     volume::{MoveStep, VolumeFailover, VolumeMove, VolumeSpec},
 };
 

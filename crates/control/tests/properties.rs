@@ -9,11 +9,13 @@ use common::{World, facts};
 use control::Control;
 use model::{
     command::{Command, Decision},
-    container::PortSpec,
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeSpec, NodeState},
-    service::{FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, UpdateOrder},
-    task::{DesiredState, Health, Task, TaskState},
+    service::{
+        FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, UpdateOrder,
+        container::PortSpec,
+        task::{DesiredState, Health, Task, TaskState},
+    },
 };
 use proptest::prelude::*;
 

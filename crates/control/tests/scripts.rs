@@ -16,20 +16,22 @@ use common::{World, facts};
 use model::{
     cluster::{Object, ObjectKind},
     command::{Command, Decision},
-    container::{Mount, MountSource, PortSpec},
-    freeze::{FreezeSpec, Window},
     id::{NodeId, ServiceId, TaskId},
     message,
-    node::{Availability, NodeClass},
+    node::{
+        Availability, NodeClass,
+        freeze::{FreezeSpec, Window},
+    },
     policy::PolicySpec,
-    route::{HttpPort, IngressPort},
     service::{
         CanaryPolicy, Failover, FailureAction, Mode, Promotion, ReleaseNote, RolloutState, RolloutStep,
         ServiceSpec, Slot, TemplateVersion, UpdateOrder,
+        container::{Mount, MountSource, PortSpec},
+        task::{DesiredState, Exit, Health, Task, TaskState},
     },
     stack::{DEPLOYED, NAMESPACE},
     status::scramble_messages,
-    task::{DesiredState, Exit, Health, Task, TaskState},
+    traffic::route::{HttpPort, IngressPort},
     volume::{DataNote, MoveStep, VolumeFailover, VolumeMove, VolumeSpec},
 };
 
@@ -473,7 +475,8 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             world.report(task, |observed| {
                 observed.restarts += 1;
                 let exit = Exit { message: model::legacy::translate(&message), code: 1, oom: false };
-                let attempt = |ran| model::task::Attempt { ran, exit: exit.clone(), ..Default::default() };
+                let attempt =
+                    |ran| model::service::task::Attempt { ran, exit: exit.clone(), ..Default::default() };
                 observed.attempts.extend(ran.map(attempt));
                 observed.exit = Some(Box::new(exit));
             });
@@ -533,7 +536,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
 }
 
 /// What a task's agent is told when the task is new.
-fn slot_data(world: &World, task: TaskId) -> model::storage::SlotData {
+fn slot_data(world: &World, task: TaskId) -> model::service::storage::SlotData {
     let task = world.store.task(task).expect("a known task");
     control::slot_data(&world.store, world.service(task.service), task)
 }
@@ -652,7 +655,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "unmount" => spec.template.container.mounts.clear(),
         "start-deadline" => {
             let probes = &mut spec.template.container.probes;
-            probes.startup = Some(model::probe::Probe::of(model::probe::Check::Tcp(80)));
+            probes.startup = Some(model::service::probe::Probe::of(model::service::probe::Check::Tcp(80)));
             probes.start_deadline = duration(value, at);
         }
         "restart-after" => spec.template.container.probes.restart_after = Some(duration(value, at)),
@@ -684,8 +687,8 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             spec.labels.insert(DEPLOYED.into(), deployed.into());
         }
         "readiness" => {
-            let check = model::probe::Check::Tcp(80);
-            spec.template.container.probes.readiness = Some(model::probe::Probe::of(check));
+            let check = model::service::probe::Check::Tcp(80);
+            spec.template.container.probes.readiness = Some(model::service::probe::Probe::of(check));
         }
         "needs" => spec.needs = value.split(',').map(Into::into).collect(),
         "standby" => spec.update.standby = Some(duration(value, at)),

@@ -4,14 +4,16 @@ mod common;
 
 use common::{World, facts};
 use model::{
+    cluster::sealed::{KeyId, Sealed},
     command::Command,
     id::MemberId,
-    item::{FileMount, ItemKind, ItemSpec, NewVersion},
     node::{Facts, NodeSpec},
-    route::{HttpPort, IngressPort, PortTls},
-    sealed::{KeyId, Sealed},
-    service::{Mode, ServiceSpec},
+    service::{
+        Mode, ServiceSpec,
+        item::{FileMount, ItemKind, ItemSpec, NewVersion},
+    },
     status::{Message, ReasonCode},
+    traffic::route::{HttpPort, IngressPort, PortTls},
 };
 
 /// A cluster with the secret `db`.

@@ -11,14 +11,16 @@ pub mod units;
 use std::time::Duration;
 
 use model::{
-    probe::{Check, Diagnosis, DiagnosisBy, GrpcCheck, HttpCheck, Probe},
-    security::Security,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        probe::{Check, Diagnosis, DiagnosisBy, GrpcCheck, HttpCheck, Probe},
+        security::Security,
+    },
     validate::Problem,
 };
 use serde_json::{Map, Value, json};
 
-use model::declared::Unit;
+use model::cluster::declared::Unit;
 pub use problems::Problems;
 
 /// Why the bearer of a deploy token is given no declaration.

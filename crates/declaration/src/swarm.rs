@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use model::{
+use model::service::{
+    RestartCondition, RestartPolicy, ServiceSpec,
     placement::{Attribute, Constraint, ParsePlacementError},
-    service::{RestartCondition, RestartPolicy, ServiceSpec},
 };
 
 /// Bytes of a label that is filled in. Managers do that before they judge sizes, and a long one

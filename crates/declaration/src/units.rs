@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use model::declared::Unit;
-use model::time::ClusterTime;
+use model::{cluster::declared::Unit, time::ClusterTime};
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 

@@ -11,7 +11,7 @@ use std::{
 use logs::{Batch, Last, Limits, Query, Resumed, Search, Source, Stamp, Step, Store, Writer};
 use model::{
     id::{ServiceId, TaskId},
-    probe::pattern,
+    service::probe::pattern,
 };
 use tempfile::TempDir;
 

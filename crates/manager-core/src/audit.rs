@@ -10,11 +10,11 @@ use std::{
 };
 
 use model::{
+    access::identity::Identity,
     audit,
     audit::{About, MAX_TEXT, Note, Origin, Page, Verdict},
     command::Command,
     id::TokenId,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, Request, Response},
     time::Instant,

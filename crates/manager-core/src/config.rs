@@ -95,7 +95,7 @@ impl Default for Knobs {
             keep_entries: 1_000,
             hash_every: 1_000,
             agent_heartbeat: Duration::from_millis(500),
-            assignment_part: model::session::MAX_SET_PART,
+            assignment_part: model::node::session::MAX_SET_PART,
             pin_patience: Duration::from_secs(3),
             registry_patience: Duration::from_secs(3),
         }

@@ -8,13 +8,15 @@ use bytes::Bytes;
 use consensus::{Body, Membership, SnapshotMeta};
 use control::schedule::Schedule;
 use model::{
+    access::identity::Identity,
     command::{Command, Decision, Entry},
-    cron::CronStep,
     id::MemberId,
-    identity::Identity,
-    job::{JobState, OnLost},
     message,
-    service::{Rollout, RolloutState},
+    service::{
+        Rollout, RolloutState,
+        cron::CronStep,
+        job::{JobState, OnLost},
+    },
     time::{ClusterTime, WallTime},
 };
 use proto::codec::{Message as _, encode};

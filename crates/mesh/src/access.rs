@@ -5,7 +5,7 @@
 //! of a segment (escapes read, case and parameters ignored, empty segments skipped), and a path that leads elsewhere than it looks
 //! (`..`, an escaped slash) is not written at all.
 
-use model::route::HttpPort;
+use model::traffic::route::HttpPort;
 
 use crate::http::unescape;
 

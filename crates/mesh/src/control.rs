@@ -11,9 +11,11 @@ use std::{
 
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    route::{RouteTable, RouteVersion},
     status::Message,
-    traffic::WAITS_MS,
+    traffic::{
+        WAITS_MS,
+        route::{RouteTable, RouteVersion},
+    },
 };
 use serde::{Deserialize, Serialize};
 

@@ -125,7 +125,7 @@ fn rotated(addresses: &[Ipv4Addr], random: u64) -> Vec<Ipv4Addr> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use model::{id::NetworkId, route::NetworkRoute};
+    use model::{id::NetworkId, traffic::route::NetworkRoute};
 
     use super::*;
     use crate::table::{Name, Names};

@@ -10,7 +10,7 @@ use std::{
 
 use model::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
-    route::{
+    traffic::route::{
         Endpoint, HttpPort, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, PortTls, RouteVersion,
         ServiceRoute,
     },

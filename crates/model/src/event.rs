@@ -4,11 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     id::{MemberId, NetworkId, NodeId, ServiceId, TaskId, TokenId},
-    item::ItemKind,
     node::NodeState,
-    service::{RolloutState, Slot},
+    service::{
+        RolloutState, Slot,
+        item::ItemKind,
+        task::{Health, TaskState},
+    },
     status::{Message, ReasonCode},
-    task::{Health, TaskState},
     time::ClusterTime,
 };
 

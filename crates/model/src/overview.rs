@@ -3,15 +3,17 @@
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::alert::Level;
+pub use crate::cluster::alert::Level;
 use crate::{
     access::Verb,
     node::{Availability, NodeClass, NodeState},
     request::Waiting,
-    rollout::RolloutState,
-    service::ReleaseResult,
+    service::{
+        ReleaseResult,
+        rollout::RolloutState,
+        task::{Health, TaskState},
+    },
     status::Message,
-    task::{Health, TaskState},
     time::ClusterTime,
 };
 

@@ -16,9 +16,11 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::text::{HUB, canonical_host};
 use crate::{
-    declared::{Declaration, Declared},
+    cluster::{
+        declared::{Declaration, Declared},
+        sealed::{Clear, KeyId, Sealed},
+    },
     problems::{MAX_FACT, Problems},
-    sealed::{Clear, KeyId, Sealed},
     text,
 };
 

@@ -1,17 +1,21 @@
 //! Which declaration a policy refuses, by which rule, and what it says about it.
 
 use model::{
-    access::UserRole,
-    container::{Mount, MountSource, PortSpec},
-    hook::Hook,
+    access::{
+        UserRole,
+        identity::{Identity, Role},
+    },
     id::{Generation, MemberId},
-    identity::{Identity, Role},
-    job::JobPolicy,
     policy::{Caps, Forbid, Grants, Policy, PolicySpec, Refusal, Require, Selector, Verb, admit},
-    route::IngressPort,
-    security::Device,
-    service::{Mode, ServiceSpec, UpdateOrder},
+    service::{
+        Mode, ServiceSpec, UpdateOrder,
+        container::{Mount, MountSource, PortSpec},
+        hook::Hook,
+        job::JobPolicy,
+        security::Device,
+    },
     time::ClusterTime,
+    traffic::route::IngressPort,
     validate::{validate_policy, validate_service},
 };
 

@@ -3,14 +3,20 @@
 use std::time::Duration;
 
 use model::{
+    access::identity::JoinRole,
     cluster::ClusterSettings,
-    container::{Healthcheck, Mount, MountSource, PortSpec, Protocol, PullPolicy, Tmpfs, Ulimit, log_name},
-    identity::JoinRole,
-    network::AddressPool,
     node::{Facts, NodeClass, NodeSpec},
     request::{NodeChange, Request},
-    route::{HttpPort, IngressPort},
-    service::{Failover, Mode, ServiceSpec, UpdateOrder},
+    service::{
+        Failover, Mode, ServiceSpec, UpdateOrder,
+        container::{
+            Healthcheck, Mount, MountSource, PortSpec, Protocol, PullPolicy, Tmpfs, Ulimit, log_name,
+        },
+    },
+    traffic::{
+        network::AddressPool,
+        route::{HttpPort, IngressPort},
+    },
     validate::{
         Problem, lint_service, validate_address, validate_facts, validate_node_change, validate_request,
         validate_scale, validate_service, validate_settings, validate_token,
@@ -450,7 +456,8 @@ fn warnings_name_what_will_hurt() {
     let warnings = lint(|spec| {
         let container = &mut spec.template.container;
         container.healthcheck.iter_mut().for_each(|check| check.start_period = Duration::from_secs(120));
-        container.probes.liveness = Some(model::probe::Probe::of(model::probe::Check::Tcp(80)));
+        container.probes.liveness =
+            Some(model::service::probe::Probe::of(model::service::probe::Check::Tcp(80)));
     });
     assert_eq!(paths(&warnings), ["template.container.probes.liveness"]);
     assert_eq!(lint(grace(10)), []);
@@ -492,7 +499,8 @@ fn http_ports_of_the_ingress_nodes_say_what_their_log_writes() {
     let good = |http: &mut HttpPort| http.log_mask = ["rest/*", "/a/*/b/*", "*"].map(str::to_owned).to_vec();
     assert_eq!(with(http(good)), []);
     let circle = |http: &mut HttpPort| {
-        (http.tls, http.redirect_https) = (Some(model::route::PortTls::of_secret("web-tls")), Some(443));
+        (http.tls, http.redirect_https) =
+            (Some(model::traffic::route::PortTls::of_secret("web-tls")), Some(443));
     };
     check("ports[0].http.redirect_https", "has TLS itself", http(circle));
     check("ports[0].http.redirect_https", "to itself", http(|http| http.redirect_https = Some(80)));
@@ -530,7 +538,7 @@ fn a_log_driver_names_no_socket_of_the_node_in_any_case() {
         check("template.container.runtime.log_driver.options.fluentd-address", "file of the node", |spec| {
             let options = [("fluentd-address".to_owned(), address.to_owned())].into();
             spec.template.container.runtime.log_driver =
-                Some(model::runtime::LogDriver { name: "fluentd".into(), options });
+                Some(model::service::runtime::LogDriver { name: "fluentd".into(), options });
         });
     }
 }
@@ -538,7 +546,7 @@ fn a_log_driver_names_no_socket_of_the_node_in_any_case() {
 #[test]
 fn an_octal_mode_of_a_tmpfs_that_is_written_as_a_decimal_number_is_warned_of() {
     let warnings = |mode| {
-        let source = MountSource::Tmpfs(model::container::Tmpfs { mode, ..Default::default() });
+        let source = MountSource::Tmpfs(model::service::container::Tmpfs { mode, ..Default::default() });
         let mount = Mount { source, target: "/t".into(), read_only: false, cache: false, shared: false };
         lint(|spec| spec.template.container.mounts.push(mount))
     };

@@ -4,32 +4,30 @@
 //! would add a rotation without protecting anything. A holder proves that it has the key that it asks a certificate
 //! for, and that is all that its request decides; names, usages and times come from the cluster's records.
 
-use std::fmt;
-use std::net::IpAddr;
-use std::time::Duration;
+use std::{fmt, net::IpAddr, time::Duration};
 
-use model::cluster::MAX_FORMER;
-use model::id::{ClusterId, TokenId};
-use model::identity::{CertName, Identity, JoinRole};
-use model::time::WallTime;
+use model::{
+    access::identity::{CertName, Identity, JoinRole},
+    cluster::MAX_FORMER,
+    id::{ClusterId, TokenId},
+    time::WallTime,
+};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
     SubjectPublicKeyInfo,
 };
-use rustls_pki_types::CertificateSigningRequestDer;
-use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateSigningRequestDer, pem::PemObject};
 use time::OffsetDateTime;
-use x509_parser::certification_request::X509CertificationRequest;
-use x509_parser::prelude::FromDer;
+use x509_parser::{certification_request::X509CertificationRequest, prelude::FromDer};
 
-use crate::certificate::{der_from_pem, parse};
-use crate::fingerprint::sha256;
-use crate::name::{authority_uri, check_holder};
-use crate::validity::{utc, wall_sum};
 use crate::{
     CaCertificate, CertificateError, Fingerprint, IssueError, JoinToken, KeyError, MANAGER_SERVER_NAME,
     PrivateKey,
+    certificate::{der_from_pem, parse},
+    fingerprint::sha256,
+    name::{authority_uri, check_holder},
+    validity::{utc, wall_sum},
 };
 
 /// Ten years: replacing the authority means touching every machine, so it happens on purpose and not by expiry.

@@ -2,20 +2,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use model::id::ClusterId;
-use model::identity::CertName;
-use model::time::WallTime;
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, UnixTime};
+use model::{access::identity::CertName, id::ClusterId, time::WallTime};
+use rustls_pki_types::{CertificateDer, UnixTime, pem::PemObject};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
-use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::FromDer;
+use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
-use crate::ca::host_of;
-use crate::name::{cluster_of_authority, single_uri};
-use crate::validity::{unix_duration, wall_seconds};
-use crate::{CertificateError, ClockProblem, Fingerprint, NameError, Validity};
+use crate::{
+    CertificateError, ClockProblem, Fingerprint, NameError, Validity,
+    ca::host_of,
+    name::{cluster_of_authority, single_uri},
+    validity::{unix_duration, wall_seconds},
+};
 
 /// The public half of a cluster's authority: what every node and client keeps to recognise its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,16 +9,16 @@
 //! the key, so that the one comparison that matters is `ring`'s, in a time that does not depend on where two digests differ.
 //! No salt and no slow hash: nobody guesses 256 random bits.
 
-use std::fmt;
-use std::str::FromStr;
+use std::{fmt, str::FromStr};
 
-use model::deployer::TokenDigest;
-use model::id::DeployTokenId;
+use model::{access::deployer::TokenDigest, id::DeployTokenId};
 use ring::hmac;
 
-use crate::Fingerprint;
-use crate::fingerprint::{from_hex, to_hex};
-use crate::token::check_digits;
+use crate::{
+    Fingerprint,
+    fingerprint::{from_hex, to_hex},
+    token::check_digits,
+};
 
 const PREFIX: &str = "ORCHD";
 const VERSION: u32 = 1;

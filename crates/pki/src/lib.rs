@@ -29,7 +29,7 @@ pub use deploy_token::{DeploySecret, DeployToken, DeployTokenError};
 pub use error::{CertificateError, IssueError, KeyError};
 pub use fingerprint::{Fingerprint, FingerprintError};
 pub use key::PrivateKey;
-pub use model::identity::MANAGER_SERVER_NAME;
+pub use model::access::identity::MANAGER_SERVER_NAME;
 pub use name::NameError;
 pub use reenrol::{Holder, ProofError};
 pub use request::KeyAndCsr;

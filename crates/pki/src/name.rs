@@ -1,11 +1,13 @@
 //! Names inside of certificates: the URI of an authority, the URI of a holder, and which names may be written.
 //!
-//! The holder's URI is [`model::identity::CertName`], because the daemons read it from what the TLS layer verified
+//! The holder's URI is [`model::access::identity::CertName`], because the daemons read it from what the TLS layer verified
 //! without reaching for this crate.
 
-use model::id::{ClusterId, MemberId};
-use model::identity::{CertName, Identity};
-use model::login::SEPARATOR;
+use model::{
+    access::identity::{CertName, Identity},
+    id::{ClusterId, MemberId},
+    login::SEPARATOR,
+};
 
 const SCHEME: &str = "orch://";
 /// Long enough for any user name, short enough for a log line.
@@ -22,7 +24,7 @@ pub enum NameError {
     Ambiguous,
     /// There is one, but it names nobody.
     #[error(transparent)]
-    Unknown(#[from] model::identity::ParseCertNameError),
+    Unknown(#[from] model::access::identity::ParseCertNameError),
     /// An operator's name that would not survive the way through a URI.
     #[error(
         "{0:?} cannot be an operator's or a user's name: 1 to {NAME_LIMIT} of a-z A-Z 0-9 . _ - @ are allowed"
@@ -77,7 +79,7 @@ fn check_operator(name: &str) -> Result<(), NameError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::identity::Role;
+    use model::access::identity::Role;
 
     #[test]
     fn a_cluster_survives_the_uri_of_its_authority() {

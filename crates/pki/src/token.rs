@@ -9,14 +9,14 @@
 //! mistake is pasting the managers' token on a node. The check digits tell a token that was cut off or mistyped from
 //! one that the cluster refuses, without asking the cluster.
 
-use std::fmt;
-use std::str::FromStr;
+use std::{fmt, str::FromStr};
 
-use model::id::TokenId;
-use model::identity::JoinRole;
+use model::{access::identity::JoinRole, id::TokenId};
 
-use crate::Fingerprint;
-use crate::fingerprint::{from_hex, sha256, to_hex};
+use crate::{
+    Fingerprint,
+    fingerprint::{from_hex, sha256, to_hex},
+};
 
 const PREFIX: &str = "ORCHJ";
 const VERSION: u32 = 1;

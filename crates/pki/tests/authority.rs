@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
-use model::id::{ClusterId, MemberId, NodeId};
-use model::identity::{CertName, Identity, Role};
-use model::time::WallTime;
+use model::{
+    access::identity::{CertName, Identity, Role},
+    id::{ClusterId, MemberId, NodeId},
+    time::WallTime,
+};
 use pki::{
     BACKDATE, CA_LIFETIME, CaCertificate, CertificateError, ClockProblem, ClusterCa, Fingerprint, FoundError,
     IssueError, KeyAndCsr, LeafCertificate, MANAGER_SERVER_NAME, NameError, PrivateKey, Subject, key_print,
 };
 use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ECDSA_P384_SHA384};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
-use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
+use x509_parser::{
+    extensions::GeneralName,
+    prelude::{FromDer, X509Certificate},
+};
 
 const DAY: Duration = Duration::from_secs(86_400);
 

@@ -2,8 +2,8 @@
 
 use fuzz::Fuzz;
 use model::{
+    access::identity::JoinRole,
     id::{ClusterId, TokenId},
-    identity::JoinRole,
     time::WallTime,
 };
 use pki::{ClusterCa, JoinToken};

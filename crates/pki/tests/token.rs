@@ -2,9 +2,11 @@
 
 use std::sync::LazyLock;
 
-use model::id::{ClusterId, TokenId};
-use model::identity::JoinRole;
-use model::time::WallTime;
+use model::{
+    access::identity::JoinRole,
+    id::{ClusterId, TokenId},
+    time::WallTime,
+};
 use pki::{ClusterCa, JoinToken, TokenError};
 
 static CA: LazyLock<ClusterCa> = LazyLock::new(|| {

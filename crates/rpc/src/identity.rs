@@ -5,19 +5,23 @@
 //! [`Identity::Anonymous`]. Whether the identity is still welcome (removed nodes, revoked serials) is the caller's
 //! question, asked for every message, because a connection outlives such decisions.
 
-use std::fmt;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    fmt,
+    net::{Ipv4Addr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
-use model::identity::{CertName, Identity};
-use model::time::WallTime;
+use model::{
+    access::identity::{CertName, Identity},
+    time::WallTime,
+};
 use rustls_pki_types::CertificateDer;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
-use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::FromDer;
+use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
 use crate::tls::error::TlsError;
 

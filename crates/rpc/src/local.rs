@@ -3,21 +3,24 @@
 //! Who is at the other end says the kernel (SO_PEERCRED). Root on a manager's machine owns the cluster anyway, since it reads the
 //! authority's key; here it needs no key for it, and what it does is recorded under its name.
 
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
-use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
 use hyper_util::rt::TokioIo;
-use model::identity::{Identity, Role};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{UnixListener, UnixStream};
+use model::access::identity::{Identity, Role};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{UnixListener, UnixStream},
+};
 use tokio_stream::Stream;
-use tonic::transport::server::Connected;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, server::Connected};
 
 use crate::identity::Peer;
 

@@ -9,10 +9,10 @@ pub mod signed;
 use std::{collections::BTreeMap, fmt};
 
 use model::{
+    cluster::sealed::{Clear, KeyId, Sealed},
     id::ClusterId,
-    item::ItemKind,
     registry::LoginKind,
-    sealed::{Clear, KeyId, Sealed},
+    service::item::ItemKind,
 };
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},

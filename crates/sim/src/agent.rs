@@ -10,9 +10,11 @@ use agent_core::{
 };
 use model::{
     id::{ClusterId, NodeId, TaskId},
-    node::Facts,
-    session::{Assignment, Fence, ManagerMessage},
-    task::Health,
+    node::{
+        Facts,
+        session::{Assignment, Fence, ManagerMessage},
+    },
+    service::task::Health,
     time::Instant,
 };
 

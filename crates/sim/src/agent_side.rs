@@ -7,8 +7,8 @@ use agent_core::{
 };
 use manager_core::Event as ManagerEvent;
 use model::{
-    identity::Identity,
-    session::{AgentMessage, ManagerMessage},
+    access::identity::Identity,
+    node::session::{AgentMessage, ManagerMessage},
 };
 
 use crate::{
@@ -478,8 +478,8 @@ impl World {
 }
 
 /// An agent's message, in few words.
-fn said(message: &model::session::AgentMessage) -> String {
-    use model::session::AgentMessage;
+fn said(message: &model::node::session::AgentMessage) -> String {
+    use model::node::session::AgentMessage;
     match message {
         AgentMessage::Hello { fence, hash, reports, facts, .. } => {
             let reports: Vec<_> = reports.iter().map(|report| (report.task, report.observed.state)).collect();
@@ -500,8 +500,8 @@ fn said(message: &model::session::AgentMessage) -> String {
 }
 
 /// A manager's message, in few words.
-fn told(message: &model::session::ManagerMessage) -> String {
-    use model::session::ManagerMessage;
+fn told(message: &model::node::session::ManagerMessage) -> String {
+    use model::node::session::ManagerMessage;
     match message {
         ManagerMessage::Welcome { fence, .. } => format!("welcome {}", fence_text(Some(fence))),
         ManagerMessage::Assign(set) => {
@@ -514,7 +514,7 @@ fn told(message: &model::session::ManagerMessage) -> String {
     }
 }
 
-fn fence_text(fence: Option<&model::session::Fence>) -> String {
+fn fence_text(fence: Option<&model::node::session::Fence>) -> String {
     fence
         .map_or("none".to_owned(), |f| format!("{}.{}.{}.{}", f.incarnation.0, f.term, f.session, f.sequence))
 }

@@ -8,13 +8,15 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use model::{
-    container::{ContainerSpec, Mount, MountSource},
-    hook::Hook,
-    job::JobPolicy,
     node::Availability,
     request::{NodeChange, Request},
-    service::{FailureAction, Mode, RestartPolicy, ServiceSpec, UpdateOrder},
-    task::Task,
+    service::{
+        FailureAction, Mode, RestartPolicy, ServiceSpec, UpdateOrder,
+        container::{ContainerSpec, Mount, MountSource},
+        hook::Hook,
+        job::JobPolicy,
+        task::Task,
+    },
 };
 use store::Store;
 

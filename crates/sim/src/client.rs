@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use model::{
+    access::identity::Identity,
     event::Revision,
     id::RequestId,
-    identity::Identity,
     request::{ErrorCode, Request},
 };
 

@@ -1,9 +1,9 @@
 //! Clients at work: asking, retrying with the same request id, following the leader, watching.
 
 use model::{
+    access::identity::Identity,
     event::Revision,
     id::RequestId,
-    identity::Identity,
     request::{ApiError, Consistency, ErrorCode, Reply, Request, Response},
     status::ReasonCode,
     validate::validate_request,

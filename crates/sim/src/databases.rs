@@ -7,13 +7,14 @@
 use std::{sync::Arc, time::Duration};
 
 use model::{
-    cluster::{ClusterSettings, Object},
-    container::{ContainerSpec, Mount, MountSource},
-    item::{ItemKind, ItemSpec},
+    cluster::{ClusterSettings, Object, sealed::Clear},
     request::Request,
-    sealed::Clear,
-    service::{Failover, FailoverTo, FailureAction, Mode, ServiceSpec, UpdateOrder},
-    task::Health,
+    service::{
+        Failover, FailoverTo, FailureAction, Mode, ServiceSpec, UpdateOrder,
+        container::{ContainerSpec, Mount, MountSource},
+        item::{ItemKind, ItemSpec},
+        task::Health,
+    },
     volume::{BackupPlan, VolumeSpec},
 };
 use store::Store;

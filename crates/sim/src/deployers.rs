@@ -10,12 +10,11 @@ use std::{
 
 use model::{
     cluster::{Object, ObjectKind},
-    freeze::{FreezeSpec, Window},
-    hook::Hook,
+    node::freeze::{FreezeSpec, Window},
     request::Request,
     service::{
         CanaryPolicy, Promotion, ReleaseNote, RolloutStep, Service, ServiceSpec, Share, TemplateVersion,
-        UpdateOrder,
+        UpdateOrder, hook::Hook,
     },
     time::ClusterTime,
 };

@@ -6,7 +6,7 @@ use manager_core::{
     replace::{Successor, may_pass},
 };
 use model::{
-    identity::Identity,
+    access::identity::Identity,
     request::{ApiError, ErrorCode, Reply, Request, Response},
 };
 

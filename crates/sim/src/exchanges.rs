@@ -7,13 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    binding::{BindingSpec, ExchangeRequest, JobClaims, Proof},
+    access::{
+        binding::{BindingSpec, ExchangeRequest, JobClaims, Proof},
+        deployer::{DeployVerb, TokenDigest},
+        identity::Identity,
+        issuer::{Issuer, IssuerSpec},
+    },
     cluster::{Object, ObjectKind},
     command::Answer,
-    deployer::{DeployVerb, TokenDigest},
     id::{DeployTokenId, RequestId},
-    identity::Identity,
-    issuer::{Issuer, IssuerSpec},
     message,
     registry::Secret,
     request::{ApiError, ErrorCode, Reply, Request, Response},

@@ -4,12 +4,11 @@
 //! Nothing that a user asks is applied after its removal was (I19): of every answer the index is compared with the removal's.
 
 use model::{
-    access::{UserChange, UserRole, UserSpec},
+    access::{UserChange, UserRole, UserSpec, identity::Identity},
     cluster::Object,
     command::Answer,
-    freeze::{FreezeSpec, Window},
     id::UserId,
-    identity::Identity,
+    node::freeze::{FreezeSpec, Window},
     request::{ApiError, Reply, Request, Response},
     time::ClusterTime,
 };

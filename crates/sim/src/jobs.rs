@@ -5,10 +5,12 @@
 use std::sync::Arc;
 
 use model::{
-    cron::{CronSpec, MAX_LATE, Missed, Overlap},
-    job::{JobPolicy, OnLost},
     request::Request,
-    service::{Mode, RestartPolicy, ServiceSpec},
+    service::{
+        Mode, RestartPolicy, ServiceSpec,
+        cron::{CronSpec, MAX_LATE, Missed, Overlap},
+        job::{JobPolicy, OnLost},
+    },
 };
 
 use crate::{engine::app::Behaviour, rng::SimRng};

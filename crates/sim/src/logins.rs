@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use manager_core::{LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 use model::{
+    access::identity::Identity,
     cluster::Object,
-    freeze::{FreezeSpec, Window},
     id::UserId,
-    identity::Identity,
     login::{Directory, LogInRequest, LoginMethodSpec, Password, People, Proof, Provider},
+    node::freeze::{FreezeSpec, Window},
     request::{ApiError, Reply, Request, Response},
 };
 

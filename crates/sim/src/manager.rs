@@ -7,8 +7,8 @@ use std::{
 
 use manager_core::{Bootstrap, Config, Entropy, Manager, Recovered};
 use model::{
+    access::identity::Identity,
     id::{ClusterId, MemberId},
-    identity::Identity,
     time::Now,
 };
 use seal::Keyring;

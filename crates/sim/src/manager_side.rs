@@ -2,9 +2,9 @@
 
 use manager_core::{Action, Event as Input, SnapshotBlob, SpaceState};
 use model::{
+    access::identity::Identity,
     audit::Origin,
     id::MemberId,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, Reply, Request},
 };
@@ -315,7 +315,12 @@ impl World {
         }
     }
 
-    fn send_to_agent(&mut self, manager: usize, connection: u64, message: model::session::ManagerMessage) {
+    fn send_to_agent(
+        &mut self,
+        manager: usize,
+        connection: u64,
+        message: model::node::session::ManagerMessage,
+    ) {
         let Some(open) = self.network.connections.get(&connection) else { return };
         let node = open.node;
         self.watch_message(manager, node, &message);
@@ -533,7 +538,7 @@ impl World {
 
     /// The identity of an operator.
     pub(crate) fn operator() -> Identity {
-        Identity::Operator { name: "ann".into(), role: model::identity::Role::Admin }
+        Identity::Operator { name: "ann".into(), role: model::access::identity::Role::Admin }
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use model::session::{AgentMessage, ManagerMessage};
+use model::node::session::{AgentMessage, ManagerMessage};
 
 use crate::{
     queue::{MS, Time},

@@ -4,10 +4,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
+    access::{
+        deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
+        identity::Identity,
+    },
     command::Answer,
-    deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
     id::DeployTokenId,
-    identity::Identity,
     request::{ApiError, Reply, Request, Response},
     service::{ReleaseNote, RolloutStep, ServiceSpec},
 };

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use model::{
     cluster::{Object, ObjectKind},
-    placement::Constraint,
     policy::PolicySpec,
     request::Request,
-    service::{FailureAction, Mode, ServiceSpec},
+    service::{FailureAction, Mode, ServiceSpec, placement::Constraint},
 };
 use store::Store;
 

@@ -7,9 +7,11 @@
 use std::{sync::Arc, time::Duration};
 
 use model::{
-    container::{ContainerSpec, Mount, MountSource},
     request::Request,
-    service::{FailureAction, Mode, ServiceSpec, UpdateOrder},
+    service::{
+        FailureAction, Mode, ServiceSpec, UpdateOrder,
+        container::{ContainerSpec, Mount, MountSource},
+    },
     status::{Message, Reason},
 };
 use store::Store;

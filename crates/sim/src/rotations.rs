@@ -7,11 +7,10 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use model::{
-    cluster::{Authority, MAX_FORMER},
-    identity::Identity,
+    access::identity::Identity,
+    cluster::{Authority, MAX_FORMER, sealed::Clear},
     message,
     request::{ApiError, ErrorCode, ReenrolRequest, Reply, Request, Response, Successor},
-    sealed::Clear,
 };
 
 use crate::{

@@ -9,7 +9,7 @@ use mesh::{
     retry::{self, Attempt, Body},
     table::Reach,
 };
-use model::{id::TaskId, session::Seen, time::Instant};
+use model::{id::TaskId, node::session::Seen, time::Instant};
 
 use crate::{
     deployers,

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::Object,
-    item::{FileMount, ItemKind, ItemSpec},
+    cluster::{Object, sealed::Clear},
     registry::{Login, RegistrySpec, Secret},
     request::Request,
-    sealed::Clear,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        item::{FileMount, ItemKind, ItemSpec},
+    },
 };
 
 use crate::rng::SimRng;

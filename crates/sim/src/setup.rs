@@ -5,13 +5,12 @@ use std::{sync::Arc, time::Duration};
 use agent_core::stored::Stored;
 use manager_core::Bootstrap;
 use model::{
-    cluster::{Authority, ClusterSettings},
-    container::ContainerSpec,
+    access::identity::{Identity, JoinRole},
+    cluster::{Authority, ClusterSettings, sealed::KeyId},
     id::{MemberId, NodeId},
-    identity::{Identity, JoinRole},
     node::{Facts, NodeSpec},
     request::{ApiError, JoinRequest, Reply, Request, Response},
-    sealed::KeyId,
+    service::container::ContainerSpec,
 };
 use wal::MemDisk;
 

@@ -5,11 +5,13 @@ use std::{sync::Arc, time::Duration};
 
 use agent_core::engine::ContainerRequest;
 use model::{
-    container::{ContainerSpec, Mount, MountSource},
-    hook::Hook,
     request::Request,
-    service::{FailureAction, ServiceSpec},
-    storage::Storage,
+    service::{
+        FailureAction, ServiceSpec,
+        container::{ContainerSpec, Mount, MountSource},
+        hook::Hook,
+        storage::Storage,
+    },
 };
 use store::Store;
 

@@ -3,16 +3,16 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use model::{
-    container::{ContainerSpec, Healthcheck, PortSpec, Resources},
     id::{Generation, MemberId},
     node::Availability,
-    placement::Placement,
     request::{NodeChange, Request},
-    route::{HttpPort, IngressPort},
     service::{
         CanaryPolicy, FailureAction, Mode, Promotion, RestartCondition, RestartPolicy, RolloutStep,
         ServiceSpec, Share, TaskTemplate, UpdateOrder, UpdatePolicy,
+        container::{ContainerSpec, Healthcheck, PortSpec, Resources},
+        placement::Placement,
     },
+    traffic::route::{HttpPort, IngressPort},
 };
 use store::Store;
 
@@ -360,7 +360,7 @@ impl Workload {
         if let Some(rng) = &mut self.devices
             && rng.permille(400)
         {
-            let name = if rng.permille(500) { model::counted::GPU } else { "sim.org/gpu" };
+            let name = if rng.permille(500) { model::node::counted::GPU } else { "sim.org/gpu" };
             template.container.counted = [(name.to_owned(), rng.range(1, 2) as u32)].into();
         }
         if let Some(rng) = &mut self.leases
@@ -508,7 +508,7 @@ fn published(name: &str) -> IngressPort {
 }
 
 fn port(published: u16) -> PortSpec {
-    PortSpec { target: 80, published, protocol: model::container::Protocol::Tcp }
+    PortSpec { target: 80, published, protocol: model::service::container::Protocol::Tcp }
 }
 
 /// What the linearizability check looks at of a declaration.

@@ -14,10 +14,11 @@ use common::{SERVICE, World, create_task, encode, load, observed, spec};
 use model::{
     command::{Command, Decision},
     id::{NodeId, TaskId},
-    node::Incarnation,
-    service::Slot,
-    session::TaskReport,
-    task::{Health, Observed, TaskState},
+    node::{Incarnation, session::TaskReport},
+    service::{
+        Slot,
+        task::{Health, Observed, TaskState},
+    },
 };
 use store::{Applied, Store};
 

@@ -6,14 +6,18 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use model::{
-    access::UserRole,
+    access::{
+        UserRole,
+        identity::{Identity, Role},
+    },
     command::{Command, Rejection},
-    cron::{Cron, cron_of_run},
     id::ServiceId,
-    identity::{Identity, Role},
-    job::JobStatus,
     policy::{Policy, Quota, Refusal, Verb, admit, docker_roles, host, ports::OwnPorts, quota, review},
-    service::{CanaryPolicy, Mode, Promotion, RolloutState, Service, ServiceSpec, TemplateVersion},
+    service::{
+        CanaryPolicy, Mode, Promotion, RolloutState, Service, ServiceSpec, TemplateVersion,
+        cron::{Cron, cron_of_run},
+        job::JobStatus,
+    },
     status::{ObjectRef, SubjectKind},
 };
 

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use model::{
     access::MAX_USERS,
-    container::ContainerSpec,
     login::MAX_METHODS,
-    service::{Mode, Service, Slot},
-    task::{DesiredState, TaskState},
+    service::{
+        Mode, Service, Slot,
+        container::ContainerSpec,
+        task::{DesiredState, TaskState},
+    },
 };
 
 use crate::{
@@ -231,7 +233,7 @@ impl Store {
     fn check_slots(&self) -> Result<(), Inconsistency> {
         let mut run: Option<(model::id::ServiceId, Slot, u32)> = None;
         for (service, slot, id) in &self.index.slots {
-            let active = u32::from(self.task(*id).is_some_and(model::task::Task::is_active));
+            let active = u32::from(self.task(*id).is_some_and(model::service::task::Task::is_active));
             run = match run {
                 Some((of, place, count)) if (of, place) == (*service, *slot) => {
                     Some((of, place, count + active))

@@ -7,8 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use model::{
     id::{NodeId, ServiceId, TaskId},
     node::Node,
-    service::{Service, Slot, TaskTemplate, TemplateVersion},
-    task::Task,
+    service::{Service, Slot, TaskTemplate, TemplateVersion, task::Task},
 };
 
 /// What the tasks of one node hold there.

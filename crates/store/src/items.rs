@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use model::{
-    item::{Item, ItemKind},
+    cluster::sealed::{DataKeys, KeyId},
     login::LoginMethod,
     message,
-    sealed::{DataKeys, KeyId},
-    service::{Service, ServiceSpec},
+    service::{
+        Service, ServiceSpec,
+        item::{Item, ItemKind},
+    },
     status::Message,
 };
 

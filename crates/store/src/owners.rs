@@ -3,16 +3,22 @@
 use std::collections::BTreeMap;
 
 use model::{
-    access::{Scope, UserRole},
+    access::{
+        Scope, UserRole,
+        share::{Resource, ResourceKind, Share, ShareSpec},
+    },
     cluster::Ownership,
-    cron::{Cron, CronSpec},
-    item::{Item, ItemKind, ItemSpec},
-    network::NetworkSpec,
     node::Node,
-    route::{HttpPort, IngressPort},
-    service::{Service, ServiceSpec},
-    share::{Resource, ResourceKind, Share, ShareSpec},
-    task::Task,
+    service::{
+        Service, ServiceSpec,
+        cron::{Cron, CronSpec},
+        item::{Item, ItemKind, ItemSpec},
+        task::Task,
+    },
+    traffic::{
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort},
+    },
     volume::{Volume, VolumeSpec, origin_of},
 };
 

@@ -7,10 +7,9 @@ use model::{
     command::Rejection,
     id::{NetworkId, NodeId, ServiceId, TaskId},
     message,
-    network::Network,
     node::Node,
-    service::{Service, Slot},
-    task::Task,
+    service::{Service, Slot, task::Task},
+    traffic::network::Network,
 };
 
 use crate::Store;

@@ -6,14 +6,11 @@ use std::sync::Arc;
 use imbl::{OrdMap, Vector};
 use model::{
     cluster::{Cluster, Member, Token},
-    cron::Cron,
     id::NodeId,
-    item::Item,
-    network::Network,
     node::Node,
-    service::Service,
-    task::Task,
+    service::{Service, cron::Cron, item::Item, task::Task},
     time::ClusterTime,
+    traffic::network::Network,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeStruct};
 

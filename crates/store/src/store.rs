@@ -5,14 +5,16 @@ use std::sync::{Arc, OnceLock};
 use imbl::{OrdMap, Vector};
 use model::{
     cluster::{Cluster, Member, Token},
-    cron::Cron,
     id::{CronId, MemberId, NetworkId, NodeId, ServiceId, TaskId, TokenId},
-    item::{Item, ItemKind},
-    network::Network,
     node::Node,
-    service::Service,
-    task::Task,
+    service::{
+        Service,
+        cron::Cron,
+        item::{Item, ItemKind},
+        task::Task,
+    },
     time::ClusterTime,
+    traffic::network::Network,
 };
 
 use crate::{audit::chain::Audit, events::EventRing, index::Index, intern::Texts, requests::RequestRing};

@@ -8,10 +8,8 @@ use model::{
     cluster::UNKNOWN_HOME,
     command::Command,
     id::NodeId,
-    service::{Mode, Service, ServiceSpec, Slot},
-    task::Task,
-    volume::VolumeSpec,
-    volume_copy::CopyState,
+    service::{Mode, Service, ServiceSpec, Slot, task::Task},
+    volume::{VolumeSpec, copy::CopyState},
 };
 
 use crate::{Store, objects::Rules};

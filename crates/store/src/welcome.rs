@@ -2,13 +2,15 @@
 //! be taken away between the two, however long the change was under way.
 
 use model::{
-    access::User,
-    binding::{Binding, Session},
+    access::{
+        User,
+        binding::{Binding, Session},
+        deployer::{DeployToken, DeployVerb, beyond_image, beyond_image_on_return},
+        identity::Identity,
+        issuer::Issuer,
+    },
     command::{Command, Rejection},
-    deployer::{DeployToken, DeployVerb, beyond_image, beyond_image_on_return},
     id::{DeployTokenId, NodeId, ServiceId, TaskId, UserId},
-    identity::Identity,
-    issuer::Issuer,
     service::{ReleaseNote, RolloutStep, Service, ServiceSpec, TemplateVersion},
     time::ClusterTime,
 };

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use model::{
+    access::identity::Identity,
     cluster::{Cluster, Member, Token},
-    cron::Cron,
     event::{Event, EventKind, ObjectChange, Revision},
     id::{CronId, Generation, MemberId, NetworkId, NodeId, ServiceId, TaskId, TokenId},
-    identity::Identity,
-    item::{Item, ItemKind},
-    network::Network,
     node::Node,
-    service::{Service, Slot},
+    service::{
+        Service, Slot,
+        cron::Cron,
+        item::{Item, ItemKind},
+        task::Task,
+    },
     status::Message,
-    task::Task,
     time::ClusterTime,
+    traffic::network::Network,
 };
 
 use crate::{

@@ -8,11 +8,11 @@ use std::{
 use declaration::units::time_text;
 use futures_util::StreamExt as _;
 use model::{
-    alert::Told,
+    cluster::alert::Told,
+    node::session::{LogFrame, LogOptions},
     overview::{Level, Overview, Problem},
     printable::printable,
     request::{Request as Question, Response as Answer},
-    session::{LogFrame, LogOptions},
     status::ReasonCode,
     time::ClusterTime,
 };

@@ -18,15 +18,16 @@ use std::{
     time::Duration,
 };
 
-use manager_core::Event;
-use manager_core::NODES_CONNECT;
+use manager_core::{Event, NODES_CONNECT};
 use model::{
-    alert::{Alert, AlertView},
-    cluster::ObjectKind,
+    cluster::{
+        ObjectKind,
+        alert::{Alert, AlertView},
+        sealed::Clear,
+        silence::SilenceSpec,
+    },
     overview::Overview,
     request::{ApiError, Request as Question},
-    sealed::Clear,
-    silence::SilenceSpec,
 };
 use tokio::{
     sync::oneshot,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
-    alert::{AlertView, MAX_TOLD, Told},
+    cluster::alert::{AlertView, MAX_TOLD, Told},
     overview::{Level, Problem},
     time::ClusterTime,
 };
@@ -219,9 +219,9 @@ pub fn news<'a>(
 #[cfg(test)]
 mod tests {
     use model::{
-        alert::{Alert, AlertSpec},
+        access::identity::Identity,
+        cluster::alert::{Alert, AlertSpec},
         id::Generation,
-        identity::Identity,
         message,
     };
 

@@ -13,7 +13,7 @@ use lettre::{
         extension::ClientId,
     },
 };
-use model::{
+use model::cluster::{
     alert::{AlertForm, AlertSpec, MailSecurity, is_https, mailbox},
     sealed::Clear,
 };

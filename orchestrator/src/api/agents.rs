@@ -14,9 +14,9 @@ use hyper_util::{
 };
 use manager_core::Event;
 use model::{
+    access::identity::Identity,
     id::TaskId,
-    identity::Identity,
-    session::{AgentMessage, LogFrame},
+    node::session::{AgentMessage, LogFrame},
 };
 use proto::{
     codec::Message as _,

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use model::{
-    identity::Identity,
+    access::identity::Identity,
     message,
     request::{ApiError, ErrorCode},
 };
@@ -67,7 +67,7 @@ impl Bounds {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use model::identity::Role;
+    use model::access::identity::Role;
 
     use super::*;
 

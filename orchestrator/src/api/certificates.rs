@@ -62,8 +62,8 @@ mod tests {
     use std::time::Duration;
 
     use model::{
+        access::identity::{CertName, Identity},
         id::{ClusterId, MemberId},
-        identity::{CertName, Identity},
     };
     use pki::{ClusterCa, KeyAndCsr};
 

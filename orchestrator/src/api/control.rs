@@ -15,9 +15,9 @@ use std::{
 
 use manager_core::Event;
 use model::{
+    access::identity::Identity,
     audit::Origin,
     id::{MemberId, RequestId},
-    identity::Identity,
     message,
     request::{ApiError, Consistency, ErrorCode, Reply, Request as ApiRequest, Response as ApiResponse},
 };

@@ -24,7 +24,7 @@ use std::{
 };
 
 use model::{
-    identity::Identity,
+    access::identity::Identity,
     message,
     request::{ApiError, ErrorCode},
     time::WallTime,

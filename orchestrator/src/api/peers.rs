@@ -1,7 +1,7 @@
 //! What other members send.
 
 use manager_core::Event;
-use model::{id::MemberId, identity::Identity};
+use model::{access::identity::Identity, id::MemberId};
 use proto::v1::{PeerDone, PeerFrame, peers_server};
 use tonic::{Request, Response, Status, Streaming};
 

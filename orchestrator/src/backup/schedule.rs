@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use backup::file::NewFile;
 use manager_core::Event;
 use model::{
-    backup::SealTo,
+    cluster::backup::SealTo,
     id::ClusterId,
     request::{Request, Response},
 };

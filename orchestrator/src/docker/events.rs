@@ -13,9 +13,8 @@ use futures_util::{Stream, StreamExt as _};
 use model::{
     event::{Event, EventKind, ObjectChange, Revision, ServiceChange},
     id::ServiceId,
-    item::ItemKind,
     request::{ClusterStatus, Reply, Request, Response as Answer},
-    service::RolloutState,
+    service::{RolloutState, item::ItemKind},
     status::{Message, Reason},
 };
 use serde_json::{Value, json};

@@ -14,12 +14,16 @@ use futures_util::{
 };
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    job::JobStatus,
     message,
-    node::NodeState,
+    node::{
+        NodeState,
+        session::{LogFrame, LogOptions},
+    },
     request::{ApiError, ErrorCode, LogSource, Request, Response, ServiceView},
-    session::{LogFrame, LogOptions},
-    task::{Task, TaskState},
+    service::{
+        job::JobStatus,
+        task::{Task, TaskState},
+    },
 };
 use tokio::time::Interval;
 

@@ -13,11 +13,13 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use model::{
-    container::ContainerSpec,
-    item::{ItemKind, ItemSpec},
+    cluster::sealed::Clear,
     message,
     request::{ApiError, ErrorCode, ItemView, Request, Response},
-    sealed::Clear,
+    service::{
+        container::ContainerSpec,
+        item::{ItemKind, ItemSpec},
+    },
 };
 use serde_json::{Value, json};
 

@@ -13,9 +13,9 @@ use axum::{
 use futures_util::{Stream, StreamExt as _, stream};
 use model::{
     id::{NodeId, ServiceId, TaskId},
+    node::session::{LogFrame, LogOptions},
     request::{ApiError, LogSource, ServiceView},
-    session::{LogFrame, LogOptions},
-    task::{Observed, TaskState},
+    service::task::{Observed, TaskState},
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 

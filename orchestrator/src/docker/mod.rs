@@ -36,15 +36,11 @@ use axum::{
 };
 use model::{
     access::{Verb, Verdict},
-    container::ContainerSpec,
-    cron::Cron,
     hash::Fnv,
     id::ServiceId,
-    item::ItemKind,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceRow, ServiceView},
-    service::{RolloutStep, Service},
+    service::{RolloutStep, Service, container::ContainerSpec, cron::Cron, item::ItemKind, task::Task},
     stack::{KEPT_FOR_USERS, NAMESPACE},
-    task::Task,
     time::ClusterTime,
 };
 use serde_json::{Value, json};

@@ -6,10 +6,10 @@ use ::http::StatusCode;
 use axum::{Json, body::Body, extract::Path};
 use model::{
     command::Answer as Outcome,
-    container::ContainerSpec,
     message,
-    network::{Network, NetworkSpec},
     request::{ApiError, ErrorCode, NetworkView, Request, Response},
+    service::container::ContainerSpec,
+    traffic::network::{Network, NetworkSpec},
 };
 use serde_json::{Map, Value, json};
 

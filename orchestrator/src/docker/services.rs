@@ -8,12 +8,14 @@ use model::{
     command::Answer as Outcome,
     id::{Generation, ServiceId},
     message,
-    network::Network,
     registry::HUB,
     request::{ApiError, ClusterStatus, ErrorCode, NodeView, Request, Response, ServiceRow, ServiceView},
-    service::{Mode, Rollout, RolloutState, Service, ServiceSpec},
-    task::{Task, TaskState},
+    service::{
+        Mode, Rollout, RolloutState, Service, ServiceSpec,
+        task::{Task, TaskState},
+    },
     time::ClusterTime,
+    traffic::network::Network,
 };
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -474,7 +476,7 @@ fn status(rollout: &Rollout) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use model::{id::NetworkId, network::NetworkSpec, service::TemplateVersion};
+    use model::{id::NetworkId, service::TemplateVersion, traffic::network::NetworkSpec};
 
     use super::*;
 

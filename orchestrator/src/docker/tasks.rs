@@ -12,14 +12,16 @@ use std::{
 use axum::{Json, extract::Path};
 use model::{
     cluster::ObjectKind,
-    container::Protocol,
     hash::Fnv,
     id::{NodeId, ServiceId, TaskId},
     message,
     node::NodeState,
     request::{ErrorCode, NodeView, Request, ServiceRow, TaskFilter, TaskRow},
-    service::{Mode, Service, ServiceSpec, Slot},
-    task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
+    service::{
+        Mode, Service, ServiceSpec, Slot,
+        container::Protocol,
+        task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
+    },
     time::ClusterTime,
     volume::{MoveStep, Volume},
 };
@@ -308,11 +310,11 @@ fn row(service: &Service, task: &Task, known: &Known, created: ClusterTime) -> V
     let observed = &task.observed;
     let empty = Arc::default();
     let template = service.template_of(task.template).unwrap_or(&empty);
-    let port = |port: &model::task::BoundPort| {
+    let port = |port: &model::service::task::BoundPort| {
         let protocol = if port.protocol == Protocol::Udp { "udp" } else { "tcp" };
         json!({ "Protocol": protocol, "TargetPort": port.target, "PublishedPort": port.published, "PublishMode": "host" })
     };
-    let attached = |at: &model::route::NetworkAddress| {
+    let attached = |at: &model::traffic::route::NetworkAddress| {
         let network = known.networks.iter().find(|network| network.id == at.network)?;
         Some(json!({ "Network": networks::attached(network), "Addresses": [format!("{}/16", at.address)] }))
     };
@@ -409,7 +411,7 @@ fn error(task: &Task) -> String {
 
 #[cfg(test)]
 mod tests {
-    use model::container::{Mount, MountSource};
+    use model::service::container::{Mount, MountSource};
 
     use super::*;
 

@@ -1,11 +1,10 @@
-//! Callers that a [dashboard session](model::dashboard) authenticates, from login to logout.
+//! Callers that a [dashboard session](model::access::dashboard) authenticates, from login to logout.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use model::{
-    dashboard::{self, SessionChange},
-    deployer::TokenDigest,
+    access::{dashboard, dashboard::SessionChange, deployer::TokenDigest},
     message,
     request::{ApiError, ErrorCode, Request},
 };

@@ -22,13 +22,12 @@ use axum::{
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::BodyExt as _;
 use model::{
-    deployer::TokenDigest,
+    access::{deployer::TokenDigest, identity::Identity},
     event::Revision,
-    identity::Identity,
     message,
+    node::session::{LogFrame, LogOptions},
     request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Request as Question, Response as Answer},
     service::{Service, TemplateVersion},
-    session::{LogFrame, LogOptions},
     status::Reason,
     validate::Problem,
 };
@@ -73,7 +72,7 @@ impl FromRequestParts<Arc<Control>> for Caller {
         let login = session::shown(&parts.headers).filter(|_| peer.identity() == Identity::Anonymous);
         let mut session = None;
         if let Some((certificate, key)) = login {
-            let digest = model::dashboard::digest(&certificate, &key);
+            let digest = model::access::dashboard::digest(&certificate, &key);
             peer = browser::authenticate(control, &peer, &certificate, digest).await.map_err(refused)?;
             session = Some(digest);
         }

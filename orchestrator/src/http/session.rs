@@ -1,4 +1,4 @@
-//! How a browser shows its [dashboard session](model::dashboard) in each request.
+//! How a browser shows its [dashboard session](model::access::dashboard) in each request.
 //!
 //! The certificate lies in a cookie that no script can read, and the session's key, a random secret,
 //! in the page's own storage, from where the page sends it as a header. Cookies go to every port of a

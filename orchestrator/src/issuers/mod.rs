@@ -9,9 +9,11 @@ mod keys;
 use std::time::Duration;
 
 use model::{
-    binding::{ExchangeRequest, JobClaims, Proof},
-    deployer::TokenDigest,
-    issuer::Issuer,
+    access::{
+        binding::{ExchangeRequest, JobClaims, Proof},
+        deployer::TokenDigest,
+        issuer::Issuer,
+    },
     message,
     registry::Secret,
     request::{ApiError, ErrorCode},

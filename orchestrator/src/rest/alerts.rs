@@ -3,8 +3,10 @@
 use ::http::StatusCode;
 use axum::response::IntoResponse;
 use model::{
-    alert::{AlertView, TEST},
-    cluster::{Object, ObjectKind},
+    cluster::{
+        Object, ObjectKind,
+        alert::{AlertView, TEST},
+    },
     message,
     request::{ApiError, ErrorCode, ExecEnd, Request as Question},
 };

@@ -10,18 +10,17 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use declaration::Problems;
 use model::{
     access::{DEFAULT_LIFE, UserChange, UserRole, UserSpec},
-    cluster::{Object, ObjectKind},
-    counted::Counts,
-    cron::CronSpec,
-    declared::Unit,
-    item::{ItemKind, ItemSpec},
+    cluster::{Object, ObjectKind, declared::Unit, sealed::Clear},
     message,
-    network::NetworkSpec,
-    node::NodeSpec,
+    node::{NodeSpec, counted::Counts},
     registry::{Login, LoginKind, RegistrySpec},
     request::{ApiError, ErrorCode, ItemView, NodeChange, Request as Question},
-    sealed::Clear,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        cron::CronSpec,
+        item::{ItemKind, ItemSpec},
+    },
+    traffic::network::NetworkSpec,
     validate::Problem,
     volume::VolumeSpec,
 };

@@ -4,9 +4,9 @@ use ::http::HeaderMap;
 use model::{
     cluster::ObjectKind,
     id::Generation,
-    item::ItemKind,
     message,
     request::{ApiError, ErrorCode, NodeView, Request as Question, Response, TaskFilter},
+    service::item::ItemKind,
 };
 use serde_json::{Value, json};
 

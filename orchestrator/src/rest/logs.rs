@@ -9,8 +9,8 @@ use axum::{
 };
 use futures_util::{StreamExt as _, stream};
 use model::{
+    node::session::{LogFrame, LogOptions, LogOrigin, LogSearch},
     request::LogSource,
-    session::{LogFrame, LogOptions, LogOrigin, LogSearch},
 };
 use serde::Deserialize;
 use serde_json::json;

@@ -31,9 +31,9 @@ use axum::{
 };
 use http::request::Parts;
 use model::{
+    access::identity::Identity,
     audit::Page,
     id::Generation,
-    identity::Identity,
     message,
     request::{ApiError, ClusterStatus, ErrorCode, Request as Question},
 };

@@ -5,9 +5,8 @@ use axum::{body::Body, response::IntoResponse};
 use model::{
     id::Generation,
     message,
-    release::ReleaseNote,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceView},
-    service::{Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion},
+    service::{Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion, release::ReleaseNote},
     status::ReasonCode,
 };
 use serde::{Deserialize, de::DeserializeOwned};

@@ -7,10 +7,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use model::{
-    access::Whoami,
-    binding::ExchangeRequest,
+    access::{Whoami, binding::ExchangeRequest, identity::Identity},
     command::Answer as Outcome,
-    identity::Identity,
     login::{LogInRequest, LoginOffer, OfferKind, Password, Proof},
     registry::Secret,
     request::{ApiError, Request as Question, Response as Answer},

@@ -8,12 +8,12 @@ pub mod encode;
 
 use bytes::Bytes;
 use model::{
+    access::identity::Identity,
     command::Entry,
     exec::Frame,
-    identity::Identity,
     legacy::OldEntry,
+    node::session::{AgentMessage, LogFrame, ManagerMessage},
     request::{ApiError, Reply, Request},
-    session::{AgentMessage, LogFrame, ManagerMessage},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -120,9 +120,9 @@ pub fn decode_bare<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, decode::Error
 mod tests {
     use super::*;
     use model::{
+        access::identity::{Identity, Role},
         command::{Command, Entry},
         id::{RequestId, ServiceId},
-        identity::{Identity, Role},
         service::ServiceSpec,
         time::ClusterTime,
     };

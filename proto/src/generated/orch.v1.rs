@@ -13,7 +13,7 @@ pub struct CallRequest {
     /// How long the caller waits; 0 = the server's default of 30 s.
     #[prost(uint64, tag = "4")]
     pub deadline_ms: u64,
-    /// model::identity::Identity: for whom a manager forwards the call. Refused from anybody but a member.
+    /// model::access::identity::Identity: for whom a manager forwards the call. Refused from anybody but a member.
     #[prost(bytes = "bytes", tag = "5")]
     pub on_behalf_of: ::prost::bytes::Bytes,
     /// With on_behalf_of: the address that the forwarding manager saw.
@@ -68,7 +68,7 @@ pub struct LogPiece {
     /// The source's place in the plan.
     #[prost(uint32, tag = "1")]
     pub source: u32,
-    /// model::session::LogFrame
+    /// model::node::session::LogFrame
     #[prost(bytes = "bytes", tag = "2")]
     pub frame: ::prost::bytes::Bytes,
 }
@@ -633,7 +633,7 @@ pub struct LogPush {
     /// The stream's number, as the manager chose it; the same in every frame.
     #[prost(fixed64, tag = "1")]
     pub stream: u64,
-    /// model::session::LogFrame
+    /// model::node::session::LogFrame
     #[prost(bytes = "bytes", tag = "2")]
     pub frame: ::prost::bytes::Bytes,
 }
@@ -753,7 +753,7 @@ pub mod agents_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The conversation with the leader. Agent to manager: model::session::AgentMessage; back: ManagerMessage.
+        /// The conversation with the leader. Agent to manager: model::node::session::AgentMessage; back: ManagerMessage.
         pub async fn session(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SessionFrame>,
@@ -863,7 +863,7 @@ pub mod agents_server {
             >
             + std::marker::Send
             + 'static;
-        /// The conversation with the leader. Agent to manager: model::session::AgentMessage; back: ManagerMessage.
+        /// The conversation with the leader. Agent to manager: model::node::session::AgentMessage; back: ManagerMessage.
         async fn session(
             &self,
             request: tonic::Request<tonic::Streaming<super::SessionFrame>>,

@@ -1,28 +1,34 @@
 //! Who there is in the world that the matrix speaks of, and how they came: every user, node and token, each with what proves it.
 
-use std::path::Path;
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use manager_core::matrix;
-use model::access::{UserRole, UserSpec};
-use model::cluster::Object;
-use model::id::{ClusterId, NodeId};
-use model::identity::{CertName, Identity, JoinRole, Role};
-use model::node::{NodeClass, NodeSpec};
-use model::request::{JoinRequest, NodeChange, Request, Response};
-use model::sealed::Clear;
-use model::time::WallTime;
+use model::{
+    access::{
+        UserRole, UserSpec,
+        identity::{CertName, Identity, JoinRole, Role},
+    },
+    cluster::{Object, sealed::Clear},
+    id::{ClusterId, NodeId},
+    node::{NodeClass, NodeSpec},
+    request::{JoinRequest, NodeChange, Request, Response},
+    time::WallTime,
+};
 use pki::{ClusterCa, DeployToken, JoinToken, KeyAndCsr};
 use rpc::tls::{CertReloader, ClientTls, Credentials};
 
-use super::answer::{Answer, Verdict};
-use super::canaries::{self, Canaries};
-use super::node::facts;
-use super::relay::Relay;
-use super::site::{CALL, REPOSITORY};
-use crate::client::{Client, block_on};
-use crate::cluster::{Cluster, PATIENCE};
+use super::{
+    answer::{Answer, Verdict},
+    canaries::{self, Canaries},
+    node::facts,
+    relay::Relay,
+    site::{CALL, REPOSITORY},
+};
+use crate::{
+    client::{Client, block_on},
+    cluster::{Cluster, PATIENCE},
+};
 
 /// A certificate with its key, both PEM.
 #[derive(Debug, Clone)]

@@ -1,21 +1,27 @@
 //! A node that only talks: the agents' conversation by hand, so that it can say what no agent of ours would.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail};
-use model::id::{NodeId, TaskId};
-use model::node::Facts;
-use model::session::{AgentMessage, Assignment, FileAnswer, ManagerMessage, PROTOCOL};
-use proto::codec;
-use proto::v1::{SessionFrame, agents_client::AgentsClient};
+use model::{
+    id::{NodeId, TaskId},
+    node::{
+        Facts,
+        session::{AgentMessage, Assignment, FileAnswer, ManagerMessage, PROTOCOL},
+    },
+};
+use proto::{
+    codec,
+    v1::{SessionFrame, agents_client::AgentsClient},
+};
 use rpc::tls::{ClientTls, channel};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::{sync::mpsc, task::JoinHandle};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::client::spawn;
-use crate::wait;
+use crate::{client::spawn, wait};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 

@@ -1,26 +1,33 @@
 //! The world that the matrix speaks of, in a running cluster, with somebody for each part.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use anyhow::{Result, bail, ensure};
-use model::audit::Record;
-use model::id::ClusterId;
-use model::request::{Reply, Request, Response};
-use model::session::ManagerMessage;
+use model::{
+    audit::Record,
+    id::ClusterId,
+    node::session::ManagerMessage,
+    request::{Reply, Request, Response},
+};
 use proto::codec;
 use rpc::tls::ClientTls;
 
-use super::answer::Answer;
-use super::canaries::{Canaries, Search};
-use super::cast::{Cast, CertifiedKey, Home, Maker, NodeKey, deploy_token, join, plant_deploy_token, tls};
-use super::node::{Talker, facts};
-use super::relay::Relay;
-use crate::client::{Client, block_on};
-use crate::cluster::Cluster;
-use crate::cluster::ctl::Said;
-use crate::command::finish;
+use super::{
+    answer::Answer,
+    canaries::{Canaries, Search},
+    cast::{Cast, CertifiedKey, Home, Maker, NodeKey, deploy_token, join, plant_deploy_token, tls},
+    node::{Talker, facts},
+    relay::Relay,
+};
+use crate::{
+    client::{Client, block_on},
+    cluster::{Cluster, ctl::Said},
+    command::finish,
+};
 
 /// What one call may take.
 pub const CALL: Duration = Duration::from_secs(30);

@@ -1,12 +1,14 @@
 //! The same questions over HTTP: another door with the same decision behind it.
 
 use http_body_util::{BodyExt as _, Full};
-use model::{cluster::Object, item::ItemKind, request::Request};
+use model::{cluster::Object, request::Request, service::item::ItemKind};
 use serde_json::{Value, json};
 use tonic::{Status, body::Body, codegen::http};
 
-use super::answer::{Answer, Verdict};
-use super::site::Site;
+use super::{
+    answer::{Answer, Verdict},
+    site::Site,
+};
 use crate::client::{Client, block_on};
 
 /// A call of the HTTP API.

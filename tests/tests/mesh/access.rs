@@ -1,16 +1,18 @@
 //! The access log of layer 7.
 
-use std::fs;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::{fs, path::PathBuf, time::Duration};
 
-use model::id::TaskId;
-use model::route::{HttpPort, IngressPort};
+use model::{
+    id::TaskId,
+    traffic::route::{HttpPort, IngressPort},
+};
 use serde_json::Value;
 
-use super::backend::Backend;
-use super::client::{Client, get};
-use super::stage::{LIMIT, Mesh, config, free_port, http, wait_for};
+use super::{
+    backend::Backend,
+    client::{Client, get},
+    stage::{LIMIT, Mesh, config, free_port, http, wait_for},
+};
 
 /// A port of which one of so many requests is written.
 fn logged(published: u16, target: u16, log: u32) -> IngressPort {

@@ -1,35 +1,49 @@
 //! Replicas that speak HTTP/2 without TLS, gRPC among them.
 
-use std::convert::Infallible;
-use std::net::SocketAddr;
-use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Frame, Incoming};
-use hyper::client::conn::http2::{SendRequest, handshake};
-use hyper::service::service_fn;
+use hyper::{
+    body::{Body, Frame, Incoming},
+    client::conn::http2::{SendRequest, handshake},
+    service::service_fn,
+};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use mesh::control::{AgentFrame, MeshConfig};
-use model::id::{NodeId, TaskId};
-use model::route::{Backend, HttpPort, IngressPort};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, mpsc};
-use tokio::time::timeout;
+use model::{
+    id::{NodeId, TaskId},
+    traffic::route::{Backend, HttpPort, IngressPort},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    sync::{Notify, mpsc},
+    time::timeout,
+};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::Code;
-use tonic_health::pb::HealthCheckRequest;
-use tonic_health::pb::health_client::HealthClient;
-use tonic_health::{ServingStatus, server::health_reporter};
+use tonic_health::{
+    ServingStatus,
+    pb::{HealthCheckRequest, health_client::HealthClient},
+    server::health_reporter,
+};
 
-use super::client::Client;
-use super::stage::{Authority, LIMIT, Mesh, address_of, config, free_port, http, peer, wait_for, withdrawn};
+use super::{
+    client::Client,
+    stage::{Authority, LIMIT, Mesh, address_of, config, free_port, http, peer, wait_for, withdrawn},
+};
 
 /// A port whose replicas speak HTTP/2.
 fn h2c(published: u16, target: u16) -> IngressPort {

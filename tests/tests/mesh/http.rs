@@ -1,19 +1,25 @@
 //! Layer 7.
 
-use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    io::{BufRead, BufReader, Write},
+    net::{TcpListener, TcpStream},
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
 
 use mesh::control::AgentFrame;
-use model::id::{ServiceId, TaskId};
-use model::route::{HttpPort, IngressPort};
+use model::{
+    id::{ServiceId, TaskId},
+    traffic::route::{HttpPort, IngressPort},
+};
 use tests::wait;
 
-use super::backend::Backend;
-use super::client::{Client, Load, get};
-use super::stage::{LIMIT, Mesh, address_of, config, free_port, http, sticky, tcp};
+use super::{
+    backend::Backend,
+    client::{Client, Load, get},
+    stage::{LIMIT, Mesh, address_of, config, free_port, http, sticky, tcp},
+};
 
 fn two(target: u16) -> [Backend; 2] {
     [1, 2].map(|task| Backend::start(task, target))

@@ -1,21 +1,31 @@
 //! What a container sees of the mesh: names and services' own addresses. Each test has a network namespace to itself.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream, UdpSocket};
-use std::thread;
-use std::time::Duration;
+use std::{
+    io::{Read, Write},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream, UdpSocket},
+    thread,
+    time::Duration,
+};
 
-use hickory_proto::op::{Message, Query, ResponseCode};
-use hickory_proto::rr::{Name, RData, Record, RecordType, rdata};
+use hickory_proto::{
+    op::{Message, Query, ResponseCode},
+    rr::{Name, RData, Record, RecordType, rdata},
+};
 use mesh::control::MeshConfig;
-use model::id::NetworkId;
-use model::route::{Endpoint, NetworkAddress, NetworkRoute};
-use tests::require::{Need, can_run};
-use tests::wait;
+use model::{
+    id::NetworkId,
+    traffic::route::{Endpoint, NetworkAddress, NetworkRoute},
+};
+use tests::{
+    require::{Need, can_run},
+    wait,
+};
 
-use super::backend::Backend;
-use super::namespace::Namespace;
-use super::stage::{Authority, LIMIT, Mesh, address_of, config, tcp};
+use super::{
+    backend::Backend,
+    namespace::Namespace,
+    stage::{Authority, LIMIT, Mesh, address_of, config, tcp},
+};
 
 const NETWORK: NetworkId = NetworkId(5);
 /// What a container of this node would have.

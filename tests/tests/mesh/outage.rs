@@ -1,19 +1,25 @@
 //! Two nodes that cannot reach each other for a while.
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
+use std::{
+    io::{Read, Write},
+    net::{TcpListener, TcpStream},
+    time::Duration,
+};
 
 use mesh::control::MeshConfig;
-use model::id::{NodeId, ServiceId, TaskId};
-use model::route::Endpoint;
+use model::{
+    id::{NodeId, ServiceId, TaskId},
+    traffic::route::Endpoint,
+};
 use tests::require::{Need, can_run};
 
-use super::backend::Backend;
-use super::client::Client;
-use super::namespace::Namespace;
-use super::remote::{at_home, from_afar, wait_until_served};
-use super::stage::{Authority, LIMIT, Mesh, address_of, config, http, tcp, wait_for, withdrawn};
+use super::{
+    backend::Backend,
+    client::Client,
+    namespace::Namespace,
+    remote::{at_home, from_afar, wait_until_served},
+    stage::{Authority, LIMIT, Mesh, address_of, config, http, tcp, wait_for, withdrawn},
+};
 
 /// Where the second node is dialled.
 const BETWEEN_NODES: u16 = 7421;

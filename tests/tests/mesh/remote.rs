@@ -1,20 +1,26 @@
 //! The leg between two nodes.
 
-use std::io::{BufReader, ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::{
+    io::{BufReader, ErrorKind, Read, Write},
+    net::{TcpListener, TcpStream},
+    thread,
+    time::{Duration, Instant},
+};
 
 use mesh::control::MeshConfig;
-use model::id::{NodeId, TaskId};
-use model::route::IngressPort;
+use model::{
+    id::{NodeId, TaskId},
+    traffic::route::IngressPort,
+};
 use rustix::process::{Resource, Rlimit};
 use tests::wait;
 
-use super::backend::Backend;
-use super::client::{Client, Load, get};
-use super::http::{answer_early, is_answered_after_full_queue};
-use super::stage::{Authority, LIMIT, Mesh, address_of, config, free_port, http, peer, tcp};
+use super::{
+    backend::Backend,
+    client::{Client, Load, get},
+    http::{answer_early, is_answered_after_full_queue},
+    stage::{Authority, LIMIT, Mesh, address_of, config, free_port, http, peer, tcp},
+};
 
 /// Where a node of a test is dialled.
 fn somewhere() -> String {

@@ -1,25 +1,30 @@
 //! Published ports with certificates.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::path::Path;
-use std::sync::Arc;
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    path::Path,
+    sync::Arc,
+};
 
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use model::route::{HttpPort, IngressPort, PortTls};
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use model::traffic::route::{HttpPort, IngressPort, PortTls};
 use rustls::{
     ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned, SupportedProtocolVersion,
+    crypto::{
+        CryptoProvider,
+        ring::kx_group::{SECP256R1, SECP384R1, X25519},
+    },
 };
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject};
 use tests::wait;
 
-use super::backend::Backend;
-use super::client::Client;
-use super::stage::{Authority, LIMIT, Mesh, config, free_port, http};
+use super::{
+    backend::Backend,
+    client::Client,
+    stage::{Authority, LIMIT, Mesh, config, free_port, http},
+};
 
 /// What a client finds behind a port.
 struct Found {

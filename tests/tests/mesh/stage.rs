@@ -1,19 +1,21 @@
 //! A mesh process with an agent's end of its control socket, and the words to configure it.
 
-use std::net::Ipv4Addr;
-use std::process::Command;
-use std::time::Duration;
+use std::{net::Ipv4Addr, process::Command, time::Duration};
 
 use mesh::control::{AgentFrame, LocalTask, MeshConfig, MeshFrame, TaskStats};
-use model::id::{NodeId, ServiceId, TaskId};
-use model::route::{Endpoint, HttpPort, IngressPort, PeerRoute, RouteTable, ServiceRoute};
+use model::{
+    id::{NodeId, ServiceId, TaskId},
+    traffic::route::{Endpoint, HttpPort, IngressPort, PeerRoute, RouteTable, ServiceRoute},
+};
 use tempfile::TempDir;
-use tests::binaries::Binaries;
-use tests::mesh::{self as mesh_lab, Agent};
 pub use tests::port::free as free_port;
-use tests::process::Process;
-use tests::require::Need;
-use tests::wait;
+use tests::{
+    binaries::Binaries,
+    mesh::{self as mesh_lab, Agent},
+    process::Process,
+    require::Need,
+    wait,
+};
 
 /// Generous: other tests may hold both cores.
 pub const LIMIT: Duration = Duration::from_secs(90);

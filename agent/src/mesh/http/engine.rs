@@ -17,7 +17,7 @@ use mesh::{
     retry::Body,
     table::{HttpRoute, HttpRoutes, Port, Replica},
 };
-use model::{id::ServiceId, route::Backend};
+use model::{id::ServiceId, traffic::route::Backend};
 use tokio::time::Instant;
 
 use super::{

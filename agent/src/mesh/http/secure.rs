@@ -18,7 +18,11 @@ use mesh::{
     Table, http as rules,
     table::{HttpRoutes, Port},
 };
-use model::{acme, message, route::PortTls, status::Message};
+use model::{
+    message,
+    status::Message,
+    traffic::{acme, route::PortTls},
+};
 use pki::CaCertificate;
 use rustls::{
     NamedGroup, ServerConfig,

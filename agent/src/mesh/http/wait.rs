@@ -15,7 +15,7 @@ use mesh::{
     balance::{Failure, HANGS},
     table::{HttpRoute, Replica},
 };
-use model::route::Backend;
+use model::traffic::route::Backend;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::{Instant, sleep_until, timeout},

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use model::session::ImageSource;
+use model::node::session::ImageSource;
 use rpc::tls::{CertReloader, NodeTls};
 use tokio::{
     io::copy_bidirectional,

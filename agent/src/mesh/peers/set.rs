@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use mesh::{Table, balance::Failure, peer_stream::Header};
 use model::{
     id::{NodeId, TaskId},
-    route::PeerRoute,
+    traffic::route::PeerRoute,
 };
 use pki::CaCertificate;
 use tokio::{sync::Notify, time::timeout};

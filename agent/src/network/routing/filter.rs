@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::container::Protocol;
+use model::service::container::Protocol;
 
 use super::{Bridge, GROUP, HostPort, MARK};
 use crate::network::nft;

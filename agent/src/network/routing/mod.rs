@@ -28,7 +28,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use model::container::Protocol;
+use model::service::container::Protocol;
 use rtnetlink::{
     LinkUnspec, RouteMessageBuilder,
     packet_route::{

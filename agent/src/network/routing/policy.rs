@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use futures_util::StreamExt;
-use model::{container::Protocol, route::VIRTUAL_PORT};
+use model::{service::container::Protocol, traffic::route::VIRTUAL_PORT};
 use rtnetlink::packet_route::{
     AddressFamily, IpProtocol,
     route::RouteProtocol,

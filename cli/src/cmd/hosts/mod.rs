@@ -9,15 +9,13 @@ mod programs;
 mod uninstall;
 mod upgrade;
 
-use std::collections::BTreeSet;
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use model::{
     cluster::ObjectKind,
-    freeze::FreezeView,
     id::MemberId,
-    node::{Node, NodeState},
+    node::{Node, NodeState, freeze::FreezeView},
     request::{NodeView, Request},
     volume::{AT_WORK, Volume},
 };

@@ -13,10 +13,12 @@ use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use model::{
     event::{EventKind, ObjectChange, Revision},
     id::{ServiceId, TaskId},
+    node::session::{LogFrame, LogOptions},
     request::{ErrorCode, LogSource, Request, ServiceView},
-    service::Slot,
-    session::{LogFrame, LogOptions},
-    task::{DesiredState, Task, TaskState},
+    service::{
+        Slot,
+        task::{DesiredState, Task, TaskState},
+    },
 };
 use tokio::time::MissedTickBehavior;
 

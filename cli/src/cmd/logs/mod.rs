@@ -12,10 +12,10 @@ use std::{
 };
 
 use model::{
-    cron::Cron,
     exec::NODE_LOST,
+    node::session::{LogFrame, LogOptions, LogSearch},
     request::{ErrorCode, LogSource, Request},
-    session::{LogFrame, LogOptions, LogSearch},
+    service::cron::Cron,
 };
 use printer::Printer;
 

@@ -5,7 +5,7 @@ use std::{
     io::{self, IsTerminal as _, Write as _},
 };
 
-use model::{id::TaskId, request::LogSource, session::LogOrigin};
+use model::{id::TaskId, node::session::LogOrigin, request::LogSource};
 
 use super::last::{self, Kept};
 use crate::output::{self, for_terminal, json::escaped};

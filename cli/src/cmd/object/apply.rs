@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::{Method, StatusCode};
 use model::{
-    hidden::HIDDEN,
-    item::ItemKind,
-    placement::Constraint,
+    access::hidden::HIDDEN,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
-    service::{RolloutState, Service, ServiceSpec, Slot, TemplateVersion},
+    service::{
+        RolloutState, Service, ServiceSpec, Slot, TemplateVersion, item::ItemKind, placement::Constraint,
+    },
     status::{Reason, ReasonCode},
     validate::{Problem, lint_service},
 };
@@ -689,9 +689,9 @@ fn flatten(tree: &Value, path: String, leaves: &mut BTreeMap<String, String>) {
 #[cfg(test)]
 mod tests {
     use model::{
+        access::identity::{Identity, Role},
         command::Rejection,
         id::Generation,
-        identity::{Identity, Role},
         message,
         policy::{Policy, PolicySpec, Verb, admit},
         request::ApiError,

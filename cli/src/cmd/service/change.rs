@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use model::{
-    access::{Verb, Verdict},
-    hidden::HIDDEN,
+    access::{Verb, Verdict, hidden::HIDDEN},
     id::ServiceId,
     request::{ErrorCode, Request},
-    route::changed_target,
     service::{Mode, ReleaseNote, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion},
+    traffic::route::changed_target,
     validate::lint_service,
 };
 

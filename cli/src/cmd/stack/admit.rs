@@ -7,12 +7,9 @@ use futures_util::future::join_all;
 use model::{
     access::{UserRole, Whoami},
     cluster::ObjectKind,
-    cron::CronSpec,
-    item::ItemKind,
-    job::JobStatus,
     policy::{Breach, Policy, Quota, quota},
     request::{ApiError, ErrorCode, NodeView, Preview, Request},
-    service::{Mode, Service, ServiceSpec},
+    service::{Mode, Service, ServiceSpec, cron::CronSpec, item::ItemKind, job::JobStatus},
     status::{Message, ReasonCode},
 };
 

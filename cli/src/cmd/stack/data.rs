@@ -4,12 +4,14 @@
 use std::collections::BTreeSet;
 
 use model::{
-    container::{ContainerSpec, Mount, MountSource},
     legacy::unnamed_volume,
     registry::ImageName,
     request::{ClusterStatus, NodeView, Request},
-    service::{Service, ServiceSpec},
-    volume_copy::confirm_command,
+    service::{
+        Service, ServiceSpec,
+        container::{ContainerSpec, Mount, MountSource},
+    },
+    volume::copy::confirm_command,
 };
 
 use super::plan::{Present, surplus};

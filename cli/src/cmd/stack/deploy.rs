@@ -7,20 +7,20 @@ use std::{
 };
 
 use model::{
+    cluster::sealed::Clear,
     command::Answer,
-    container::{ContainerSpec, Mount, MountSource},
-    cron::{CronSpec, cron_of_run},
     id::ServiceId,
-    item::ItemSpec,
-    job::JobState,
     message,
     request::{ApiError, ErrorCode, Preview, Request},
-    sealed::Clear,
     service::{
         Mode, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion,
+        container::{ContainerSpec, Mount, MountSource},
+        cron::{CronSpec, cron_of_run},
+        item::ItemSpec,
+        job::JobState,
+        task::{DesiredState, Task, TaskState},
     },
     status::ReasonCode,
-    task::{DesiredState, Task, TaskState},
     validate::lint_service,
 };
 

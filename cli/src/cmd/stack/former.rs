@@ -2,9 +2,9 @@
 //! back can mount only the newest ones, and would run the script that has just failed.
 
 use model::{
-    item::{FileMount, ItemKind},
+    cluster::sealed::Clear,
     request::{ItemView, Request},
-    sealed::Clear,
+    service::item::{FileMount, ItemKind},
 };
 
 use super::services;

@@ -7,8 +7,10 @@ use model::{
     message,
     node::NodeState,
     request::{ApiError, ErrorCode, Preview, Request, ServiceView},
-    service::{Service, ServiceSpec},
-    task::{Task, TaskState},
+    service::{
+        Service, ServiceSpec,
+        task::{Task, TaskState},
+    },
 };
 use tokio::time::timeout;
 

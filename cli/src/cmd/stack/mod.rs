@@ -21,15 +21,17 @@ use std::{
 
 use futures_util::future::join_all;
 use model::{
-    cron::{Cron, CronSpec},
-    hidden::HIDDEN,
-    item::ItemKind,
-    job::JobState,
+    access::hidden::HIDDEN,
     registry::names_contents,
     request::{
         ApiError, ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter,
     },
-    service::{RolloutState, Service, ServiceSpec},
+    service::{
+        RolloutState, Service, ServiceSpec,
+        cron::{Cron, CronSpec},
+        item::ItemKind,
+        job::JobState,
+    },
     stack::{DIGEST, REMOVED},
     validate::lint_service,
 };

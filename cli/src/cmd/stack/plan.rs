@@ -6,17 +6,18 @@ use std::{
 };
 
 use model::{
-    container::MountSource::{Anonymous, Bind, Volume},
-    cron::CronSpec,
     hash::Fnv,
-    item::{FileMount, ItemKind},
-    job::JobState,
     legacy::unnamed_volume,
-    network::NetworkSpec,
     request::{ErrorCode, ItemView},
-    route::IngressPort,
-    service::{Mode, Service, ServiceSpec},
+    service::{
+        Mode, Service, ServiceSpec,
+        container::MountSource::{Anonymous, Bind, Volume},
+        cron::CronSpec,
+        item::{FileMount, ItemKind},
+        job::JobState,
+    },
     stack::{DEPLOYED, DIGEST, REMOVED},
+    traffic::{network::NetworkSpec, route::IngressPort},
 };
 use serde::Serialize;
 use serde_json::Value;

@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use model::{
     id::ServiceId,
-    item::ItemKind,
     message,
     request::{ApiError, ErrorCode, Request},
-    service::{Service, ServiceSpec},
+    service::{Service, ServiceSpec, item::ItemKind},
 };
 
 use super::{

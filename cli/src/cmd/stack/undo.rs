@@ -3,15 +3,15 @@
 use std::{iter::successors, sync::Arc};
 
 use model::{
-    container::Mount,
-    external::address_of,
     id::ServiceId,
-    item::ItemKind,
-    job::JobState,
     message,
     request::{ApiError, ErrorCode, Preview, Request},
-    service::{ImagePin, Mode, Release, RolloutState, Service, ServiceSpec, TemplateVersion},
+    service::{
+        ImagePin, Mode, Release, RolloutState, Service, ServiceSpec, TemplateVersion, container::Mount,
+        item::ItemKind, job::JobState,
+    },
     stack::REMOVED,
+    traffic::external::address_of,
 };
 
 use super::{

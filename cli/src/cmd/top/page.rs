@@ -3,8 +3,7 @@
 use model::{
     overview::{Level, Overview, Problem, Released, Row},
     printable::on_one_line,
-    rollout::RolloutState,
-    service::ReleaseResult,
+    service::{ReleaseResult, rollout::RolloutState},
     time::ClusterTime,
     traffic::{ServiceTraffic, Traffic},
 };

@@ -4,9 +4,9 @@ mod unusual;
 
 use std::time::Duration;
 
-use model::{
+use model::service::{
+    Mode, RestartCondition, UpdateOrder,
     container::{MountSource, Protocol},
-    service::{Mode, RestartCondition, UpdateOrder},
 };
 
 use super::*;

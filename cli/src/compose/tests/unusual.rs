@@ -1,6 +1,6 @@
 //! Files that Compose accepts, and that need a remark or a refusal here.
 
-use model::job::OnLost;
+use model::service::job::OnLost;
 
 use super::*;
 
@@ -107,7 +107,7 @@ fn a_volume_without_a_name_belongs_to_each_slot() {
     let stack = with("image: a:1, scale: 3, volumes: ['/data', { target: /work }]", "").unwrap();
     let spec = &stack.services[0];
     let sources = spec.template.container.mounts.iter().map(|mount| &mount.source);
-    assert_eq!(Vec::from_iter(sources), [&model::container::MountSource::Anonymous; 2]);
+    assert_eq!(Vec::from_iter(sources), [&model::service::container::MountSource::Anonymous; 2]);
     assert!(spec.order().start_first);
 }
 

@@ -10,9 +10,11 @@ use agent_core::{
     labels::Labels,
 };
 use model::{
-    service::ImagePin,
+    service::{
+        ImagePin,
+        task::{Exit, Health},
+    },
     status::Message,
-    task::{Exit, Health},
     time::Instant,
 };
 

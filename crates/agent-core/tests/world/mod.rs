@@ -5,7 +5,11 @@
 pub mod engine;
 pub mod print;
 
-use std::{collections::BTreeMap, collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use agent_core::{
     action::Action,
@@ -16,16 +20,18 @@ use agent_core::{
     stored::{StoreWrite, Stored},
 };
 use model::{
-    container::ContainerSpec,
     id::{ClusterId, MemberId, NodeId, ServiceId, TaskId},
-    node::{Facts, Incarnation},
-    probe::Check,
-    registry::DefaultRegistry,
-    service::{RestartPolicy, Slot, TemplateVersion},
-    session::{
-        AgentMessage, Assignment, AssignmentSet, Fence, ManagerAddress, ManagerMessage, PROTOCOL, set_hash,
+    node::{
+        Facts, Incarnation,
+        session::{
+            AgentMessage, Assignment, AssignmentSet, Fence, ManagerAddress, ManagerMessage, PROTOCOL,
+            set_hash,
+        },
     },
-    task::DesiredState,
+    registry::DefaultRegistry,
+    service::{
+        RestartPolicy, Slot, TemplateVersion, container::ContainerSpec, probe::Check, task::DesiredState,
+    },
     time::Instant,
 };
 

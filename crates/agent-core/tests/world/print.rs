@@ -2,9 +2,11 @@
 
 use agent_core::{action::Action, engine::EngineCall, stored::StoreWrite};
 use model::{
-    probe::Check,
-    session::AgentMessage,
-    task::{Health, Observed},
+    node::session::AgentMessage,
+    service::{
+        probe::Check,
+        task::{Health, Observed},
+    },
 };
 
 pub fn action(action: &Action) -> Option<String> {

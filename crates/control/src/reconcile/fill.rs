@@ -3,8 +3,10 @@
 use model::{
     message,
     node::Node,
-    service::{Mode, Service, Slot},
-    task::{Task, TaskState},
+    service::{
+        Mode, Service, Slot,
+        task::{Task, TaskState},
+    },
     time::ClusterTime,
 };
 use planted::Bug;

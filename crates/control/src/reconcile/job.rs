@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use model::{
     command::Decision,
-    job::{JobPolicy, JobState, JobStatus, OnLost},
     message,
     node::{Node, NodeState},
-    service::{Mode, Service, Slot},
+    service::{
+        Mode, Service, Slot,
+        job::{JobPolicy, JobState, JobStatus, OnLost},
+        task::{DesiredState, Task, TaskState},
+    },
     status::Message,
-    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;

@@ -16,9 +16,11 @@ use std::time::Duration;
 use model::{
     message,
     node::{Node, NodeState},
-    service::Service,
+    service::{
+        Service,
+        task::{DesiredState, Task},
+    },
     status::Message,
-    task::{DesiredState, Task},
 };
 
 use super::slot::{SlotTasks, is_healthy, is_on_lost_node, may_begin_elsewhere, node_of};

@@ -15,8 +15,7 @@ pub(crate) mod slot;
 
 use model::{
     id::ServiceId,
-    service::{Mode, Rollout, Service, Slot},
-    task::Task,
+    service::{Mode, Rollout, Service, Slot, task::Task},
 };
 use store::Store;
 

@@ -17,8 +17,7 @@ use std::{
 use model::{
     command::Decision,
     id::NodeId,
-    service::{Mode, RolloutState, Service, Slot},
-    task::Task,
+    service::{Mode, RolloutState, Service, Slot, task::Task},
 };
 use store::Store;
 

@@ -2,11 +2,13 @@
 
 use model::{
     id::ServiceId,
-    job::OnLost,
     node::{Availability, Node, NodeState},
-    release::ReleaseResult,
-    service::{Service, Slot},
-    task::{DesiredState, Health, Task, TaskState},
+    service::{
+        Service, Slot,
+        job::OnLost,
+        release::ReleaseResult,
+        task::{DesiredState, Health, Task, TaskState},
+    },
 };
 use planted::Bug;
 use store::Store;

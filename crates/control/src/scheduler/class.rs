@@ -15,9 +15,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
     id::ServiceId,
-    placement::Attribute,
-    service::{Service, TaskTemplate, TemplateVersion},
-    task::PendingReason,
+    service::{Service, TaskTemplate, TemplateVersion, placement::Attribute, task::PendingReason},
 };
 
 use super::{bits::Bits, filter, nodes::Nodes};

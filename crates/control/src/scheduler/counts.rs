@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    counted::{Counts, choose, is_device, is_one_of},
     id::TaskId,
-    node::Node,
+    node::{
+        Node,
+        counted::{Counts, choose, is_device, is_one_of},
+    },
 };
 use planted::Bug;
 

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use model::{
-    container::Protocol,
-    counted::Counts,
     id::ServiceId,
     message,
-    placement::{Attribute, Constraint},
-    service::TaskTemplate,
+    node::counted::Counts,
+    service::{
+        TaskTemplate,
+        container::Protocol,
+        placement::{Attribute, Constraint},
+        task::{FilterCount, PendingReason},
+    },
     status::{Message, ReasonCode},
-    task::{FilterCount, PendingReason},
 };
 
 use super::{

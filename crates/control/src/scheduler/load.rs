@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use model::{
-    container::{Protocol, Resources},
-    counted::Counts,
     id::{NodeId, ServiceId},
-    node::Node,
-    service::{TaskTemplate, TemplateVersion},
+    node::{Node, counted::Counts},
+    service::{
+        TaskTemplate, TemplateVersion,
+        container::{Protocol, Resources},
+    },
 };
 
 /// A published port of a host.

@@ -21,8 +21,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    service::{Service, TaskTemplate, TemplateVersion},
-    task::PendingReason,
+    service::{Service, TaskTemplate, TemplateVersion, task::PendingReason},
 };
 
 use class::Class;

@@ -9,11 +9,12 @@ use std::{
 };
 
 use model::{
-    counted::Counts,
     id::{NodeId, ServiceId, TaskId},
-    node::{Availability, Node, NodeState},
-    placement::{Attribute, Constraint},
-    service::{TaskTemplate, TemplateVersion},
+    node::{Availability, Node, NodeState, counted::Counts},
+    service::{
+        TaskTemplate, TemplateVersion,
+        placement::{Attribute, Constraint},
+    },
     version::MinorVersion,
 };
 use planted::Bug;

@@ -1,6 +1,9 @@
 //! The scheduler's view of the nodes, from the store: built anew, or kept task by task.
 
-use model::{id::TaskId, service::Slot, task::Task};
+use model::{
+    id::TaskId,
+    service::{Slot, task::Task},
+};
 use store::Store;
 
 use super::{hook_template, nodes::Nodes, of_hook};

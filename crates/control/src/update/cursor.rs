@@ -5,9 +5,11 @@ use std::time::Duration;
 use model::{
     message,
     node::{Availability, Node},
-    service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot},
+    service::{
+        Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot,
+        task::{Task, TaskState},
+    },
     status::{Message, Reason},
-    task::{Task, TaskState},
     time::ClusterTime,
     volume::VolumeMove,
 };

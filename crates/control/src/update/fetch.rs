@@ -27,9 +27,11 @@ use model::{
     id::NodeId,
     message,
     node::NodeState,
-    service::{Mode, Rollout, RolloutState, Service, TemplateVersion},
+    service::{
+        Mode, Rollout, RolloutState, Service, TemplateVersion,
+        task::{Task, TaskState},
+    },
     status::{Message, Reason, ReasonCode},
-    task::{Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;

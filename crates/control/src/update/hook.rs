@@ -10,9 +10,11 @@ use model::{
     exec::MAX_LIFE,
     id::NodeId,
     message,
-    service::{Rollout, RolloutState, Service, Slot},
+    service::{
+        Rollout, RolloutState, Service, Slot,
+        task::{DesiredState, Task, TaskState},
+    },
     status::Message,
-    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;

@@ -49,8 +49,7 @@ use std::time::Duration;
 use model::{
     command::Decision,
     node::NodeState,
-    service::{FailureAction, Mode, RolloutState, Service, Slot},
-    task::Task,
+    service::{FailureAction, Mode, RolloutState, Service, Slot, task::Task},
 };
 
 use planted::Bug;

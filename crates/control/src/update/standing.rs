@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use model::{
     node::{Availability, Node, NodeClass, NodeState},
-    service::{FailureAction, Mode, ReleaseResult, Rollout, RolloutState, Service, Slot, UpdateOrder},
-    task::{Attempt, DesiredState, Health, Task, TaskState},
+    service::{
+        FailureAction, Mode, ReleaseResult, Rollout, RolloutState, Service, Slot, UpdateOrder,
+        task::{Attempt, DesiredState, Health, Task, TaskState},
+    },
     time::ClusterTime,
 };
 

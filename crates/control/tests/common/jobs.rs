@@ -5,10 +5,12 @@ use std::{fmt::Write as _, sync::Arc, time::Duration};
 use control::schedule::Schedule;
 use model::{
     command::{Command, Decision},
-    cron::{CronSpec, CronStep, Missed, Overlap},
     id::{CronId, ServiceId},
-    job::{JobPolicy, OnLost},
-    service::{Mode, RestartPolicy, ServiceSpec},
+    service::{
+        Mode, RestartPolicy, ServiceSpec,
+        cron::{CronSpec, CronStep, Missed, Overlap},
+        job::{JobPolicy, OnLost},
+    },
     time::ClusterTime,
 };
 

@@ -6,16 +6,17 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use control::{Control, IdSource, Plan};
 use model::{
+    access::identity::{Identity, JoinRole},
     cluster::{Authority, ClusterSettings, Object, Token},
     command::{Answer, Command, Decision, Entry, Rejection},
     id::{ClusterId, MemberId, NodeId, ServiceId, TaskId, TokenId},
-    identity::{Identity, JoinRole},
     message,
-    node::{Facts, NodeSpec, NodeState},
-    service::{Service, ServiceSpec, Slot},
-    session::TaskReport,
+    node::{Facts, NodeSpec, NodeState, session::TaskReport},
+    service::{
+        Service, ServiceSpec, Slot,
+        task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
+    },
     status::Message,
-    task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
     time::ClusterTime,
 };
 use proptest::test_runner::{Config as ProptestConfig, RngSeed};

@@ -8,13 +8,15 @@ use std::{
 
 use model::{
     command::{Decision, Rejection},
-    container::Mount,
-    job::OnLost,
     node::{Availability, NodeState},
-    release::Release,
-    service::{FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, TemplateVersion, UpdateOrder},
+    service::{
+        FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, TemplateVersion, UpdateOrder,
+        container::Mount,
+        job::OnLost,
+        release::Release,
+        task::{Task, TaskState},
+    },
     status::{Message, ReasonCode},
-    task::{Task, TaskState},
     validate::validate_service,
 };
 use proptest::{collection::vec, prelude::*, sample::select};
@@ -303,7 +305,8 @@ impl Run {
             let is_there = |slot: &u32| {
                 let mut tasks = store.tasks_of_slot(service.id, Slot::Replica(*slot));
                 tasks.any(|task| {
-                    self.world.is_healthy(task) || task.observed.health == model::task::Health::Starting
+                    self.world.is_healthy(task)
+                        || task.observed.health == model::service::task::Health::Starting
                 })
             };
             let is_whole = service.slots().filter(is_there).count() == replicas as usize;

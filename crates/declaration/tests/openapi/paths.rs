@@ -3,30 +3,40 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
-    access::{User, UserRole},
-    acme::{AcmeSpec, AcmeView},
-    alert::{AlertSpec, AlertView},
+    access::{
+        User, UserRole,
+        binding::{Binding, BindingSpec},
+        issuer::{IssuerSpec, IssuerView},
+        share::{Share, ShareSpec},
+    },
     audit::Page,
-    binding::{Binding, BindingSpec},
-    cluster::ObjectKind,
-    cron::{Cron, CronSpec},
-    declared::{Declared, Unit},
+    cluster::{
+        ObjectKind,
+        alert::{AlertSpec, AlertView},
+        declared::{Declared, Unit},
+    },
     event::Event,
-    freeze::{FreezeSpec, FreezeView},
-    issuer::{IssuerSpec, IssuerView},
-    network::NetworkSpec,
-    node::NodeSpec,
+    node::{
+        NodeSpec,
+        freeze::{FreezeSpec, FreezeView},
+    },
     overview::Overview,
     policy::{Policy, PolicySpec},
     registry::RegistrySpec,
-    release::Release,
     request::{
         ClusterStatus, ErrorCode, ItemView, MemberStatus, NetworkView, NodeView, PreviewedTask, RegistryView,
         ServiceRow, ServiceView, TaskRow,
     },
-    service::ServiceSpec,
-    share::{Share, ShareSpec},
-    traffic::{Span, Traffic},
+    service::{
+        ServiceSpec,
+        cron::{Cron, CronSpec},
+        release::Release,
+    },
+    traffic::{
+        Span, Traffic,
+        acme::{AcmeSpec, AcmeView},
+        network::NetworkSpec,
+    },
     validate::Problem,
     volume::{Volume, VolumeSpec},
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use declaration::{SHARES, SIZES, units};
-use model::{cluster::ObjectKind, declared::Unit};
+use model::cluster::{ObjectKind, declared::Unit};
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 

@@ -7,10 +7,9 @@ use std::{
 
 use anyhow::{Result, ensure};
 use model::{
-    cluster::ClusterSettings,
-    item::{ItemKind, ItemSpec, MAX_VALUE},
+    cluster::{ClusterSettings, sealed::Clear},
     request::Request,
-    sealed::Clear,
+    service::item::{ItemKind, ItemSpec, MAX_VALUE},
 };
 use tests::cluster::Cluster;
 

@@ -7,11 +7,9 @@ use std::{
 
 use anyhow::Result;
 use model::{
-    container::ContainerSpec,
     event::{Event, EventKind},
     request::Request,
-    service::{Mode, ServiceSpec, Slot, TaskTemplate},
-    task::TaskState,
+    service::{Mode, ServiceSpec, Slot, TaskTemplate, container::ContainerSpec, task::TaskState},
 };
 use tests::{cluster::Cluster, image::MIMIC_1};
 

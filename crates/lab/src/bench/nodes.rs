@@ -11,13 +11,11 @@ use std::{
 
 use anyhow::{Context, Result};
 use model::{
-    container::ContainerSpec,
     event::EventKind,
     id::NodeId,
     node::NodeState,
     request::{NodeView, Request},
-    service::{Mode, ServiceSpec, TaskTemplate},
-    task::TaskState,
+    service::{Mode, ServiceSpec, TaskTemplate, container::ContainerSpec, task::TaskState},
 };
 use tests::{
     cluster::{Cluster, Place, Plan},

@@ -2,18 +2,20 @@
 //!
 //! This thread is both of them, one word after the other, so that the process reads and writes the same in every run.
 
-use std::fs::Permissions;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::time::Duration;
+use std::{
+    fs::Permissions,
+    io::{Read, Write},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use mesh::control::{LocalTask, MeshConfig};
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    route::{Endpoint, HttpPort, IngressPort, RouteTable, ServiceRoute},
+    traffic::route::{Endpoint, HttpPort, IngressPort, RouteTable, ServiceRoute},
 };
 use rustix::net::{RecvFlags, recv};
 use tests::{

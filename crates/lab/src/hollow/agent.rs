@@ -14,7 +14,7 @@ use agent_core::{
     event::{EngineFacts, Event},
     stored::Stored,
 };
-use model::{id::TaskId, session::ManagerMessage, time::Instant};
+use model::{id::TaskId, node::session::ManagerMessage, time::Instant};
 use rpc::tls::ClientTls;
 use tokio::{
     sync::{mpsc, watch},

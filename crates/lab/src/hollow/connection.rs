@@ -1,7 +1,7 @@
 //! A simulated agent's session with a manager: the real stream over the real TLS.
 
 use agent_core::event::Event;
-use model::session::AgentMessage;
+use model::node::session::AgentMessage;
 use proto::{
     codec,
     v1::{SessionFrame, agents_client::AgentsClient},

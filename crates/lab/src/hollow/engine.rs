@@ -14,9 +14,11 @@ use agent_core::{
     labels::Labels,
 };
 use model::{
-    service::ImagePin,
+    service::{
+        ImagePin,
+        task::{Exit, Health},
+    },
     status::Message,
-    task::{Exit, Health},
     time::Instant,
 };
 

@@ -14,7 +14,7 @@ use agent_core::agent::{Config, ENGINE_PATIENCE};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
-    identity::JoinRole,
+    access::identity::JoinRole,
     node::{Facts, NodeClass, NodeSpec, NodeState},
     request::{JoinRequest, Request, Response},
     validate::MAX_TOKEN_USES,

@@ -1,19 +1,15 @@
 //! `can-i` and `whoami`: the same decision, asked without doing anything.
 
 use model::{
-    access::{Extent, Label, Right, UserRole, Verb, Verdict},
+    access::{Extent, Label, Right, UserRole, Verb, Verdict, identity::Identity},
     cluster::{Object, ObjectKind},
     command::Rejection,
-    freeze::FreezeSpec,
     id::{MemberId, TokenId},
-    identity::Identity,
-    item::ItemKind,
     message,
-    network::NetworkSpec,
-    node::Availability,
+    node::{Availability, freeze::FreezeSpec, session::LogOptions},
     request::{ApiError, ErrorCode, NodeChange, Request},
-    service::{ReleaseNote, ServiceSpec},
-    session::LogOptions,
+    service::{ReleaseNote, ServiceSpec, item::ItemKind},
+    traffic::network::NetworkSpec,
 };
 use store::Store;
 

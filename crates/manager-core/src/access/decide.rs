@@ -7,19 +7,22 @@
 //! out that its first attempt was applied.
 
 use model::{
-    access::{Label, Scope, UserRole, Verb},
-    alert::Alert,
-    cluster::{Object, ObjectKind},
-    cron::{Cron, cron_of_scheduled},
+    access::{
+        Label, Scope, UserRole, Verb,
+        identity::{Identity, Role},
+        share::Resource,
+    },
+    cluster::{Object, ObjectKind, alert::Alert},
     id::MemberId,
-    identity::{Identity, Role},
-    item::{ItemKind, ItemSpec},
     message,
     node::Node,
     request::{ApiError, ErrorCode, NodeChange, Request},
-    service::{Service, ServiceSpec, TemplateVersion},
-    share::Resource,
-    task::Task,
+    service::{
+        Service, ServiceSpec, TemplateVersion,
+        cron::{Cron, cron_of_scheduled},
+        item::{ItemKind, ItemSpec},
+        task::Task,
+    },
 };
 use store::{Access, Owner, Store};
 

@@ -11,32 +11,38 @@
 use std::{sync::Arc, time::Duration};
 
 use model::{
-    access::{UserChange, UserRole, UserSpec, Verb},
-    backup::SealTo,
-    binding::ExchangeRequest,
-    cluster::{ClusterSettings, Object, ObjectKind},
-    container::{Mount, MountSource},
-    cron::CronSpec,
-    dashboard::SessionChange,
-    deployer::TokenDigest,
+    access::{
+        UserChange, UserRole, UserSpec, Verb,
+        binding::ExchangeRequest,
+        dashboard::SessionChange,
+        deployer::TokenDigest,
+        identity::{Identity, JoinRole},
+        share::ShareSpec,
+    },
+    cluster::{ClusterSettings, Object, ObjectKind, backup::SealTo, sealed::Clear},
     exec::{Exec, Upload, Work},
-    freeze::{FreezeSpec, Window},
     id::{Generation, MemberId, TokenId},
-    identity::{Identity, JoinRole},
-    item::{FileMount, ItemKind, ItemSpec},
-    job::JobPolicy,
     login::{LogInRequest, LoginMethodSpec, Password, Proof, Provider},
-    network::NetworkSpec,
-    node::{Availability, Facts, NodeSpec},
+    node::{
+        Availability, Facts, NodeSpec,
+        freeze::{FreezeSpec, Window},
+        session::LogOptions,
+    },
     registry::Secret,
     request::{ExecEnd, JoinRequest, NodeChange, ReenrolRequest, Request, TaskFilter},
-    route::{HttpPort, IngressPort, PortTls},
-    sealed::Clear,
-    service::{Mode, RestartCondition, RolloutStep, ServiceSpec, TemplateVersion},
-    session::LogOptions,
-    share::ShareSpec,
+    service::{
+        Mode, RestartCondition, RolloutStep, ServiceSpec, TemplateVersion,
+        container::{Mount, MountSource},
+        cron::CronSpec,
+        item::{FileMount, ItemKind, ItemSpec},
+        job::JobPolicy,
+    },
     time::ClusterTime,
-    traffic::Span,
+    traffic::{
+        Span,
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort, PortTls},
+    },
     volume::{DataWork, VolumeSpec},
 };
 
@@ -424,7 +430,7 @@ pub fn volume(name: &str, service: &str) -> VolumeSpec {
 
 /// A share with all teams.
 pub fn everybody(resource: &str) -> ShareSpec {
-    ShareSpec { name: resource.into(), with: vec![model::share::all_teams()] }
+    ShareSpec { name: resource.into(), with: vec![model::access::share::all_teams()] }
 }
 
 /// One that is refused for its name, whoever makes it.

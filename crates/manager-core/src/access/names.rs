@@ -1,7 +1,7 @@
 //! What a declaration names outside its own container, and who may name it: the second table beside
 //! [`need`](super::need). A new field of a declaration does not compile until it has a line here.
 //!
-//! A team may name what is its team's, what another team [shares](model::share) with it, what nobody has yet, and
+//! A team may name what is its team's, what another team [shares](model::access::share) with it, what nobody has yet, and
 //! what its declaration named before. What belongs to the site (directories, devices, ports, labels of nodes,
 //! images, power over a node) takes grants instead: see `model::policy::host` and `model::policy::admit`.
 
@@ -9,15 +9,19 @@ use std::collections::BTreeMap;
 
 use super::decide::Person;
 use model::{
-    access::UserRole,
-    container::{ContainerSpec, MountSource},
-    item::ItemKind,
+    access::{
+        UserRole,
+        share::{Resource, ResourceKind},
+    },
     message,
     request::ApiError,
-    route::IngressPort,
-    service::{ServiceSpec, TaskTemplate},
-    share::{Resource, ResourceKind},
+    service::{
+        ServiceSpec, TaskTemplate,
+        container::{ContainerSpec, MountSource},
+        item::ItemKind,
+    },
     stack::NAMESPACE,
+    traffic::route::IngressPort,
 };
 use store::{Owner, Store};
 

@@ -3,13 +3,15 @@
 use model::{
     access::Verb,
     cluster::{Object, ObjectKind},
-    cron::CronSpec,
     exec::Work,
     id::{MemberId, TokenId},
-    item::{ItemKind, ItemSpec},
-    network::NetworkSpec,
     request::{NodeChange, Request},
-    service::{RolloutStep, ServiceSpec, TemplateVersion},
+    service::{
+        RolloutStep, ServiceSpec, TemplateVersion,
+        cron::CronSpec,
+        item::{ItemKind, ItemSpec},
+    },
+    traffic::network::NetworkSpec,
     volume::DataTask,
 };
 

@@ -11,32 +11,42 @@ use std::{
 };
 
 use model::{
-    access::{Extent, UserChange, UserRole, UserSpec, Verb},
-    backup::SealTo,
-    binding::ExchangeRequest,
-    cluster::{Authority, ClusterSettings, Object, ObjectKind, Ownership, Token},
+    access::{
+        Extent, UserChange, UserRole, UserSpec, Verb,
+        binding::ExchangeRequest,
+        deployer::TokenDigest,
+        identity::{Identity, JoinRole, Role},
+        share::ShareSpec,
+    },
+    cluster::{
+        Authority, ClusterSettings, Object, ObjectKind, Ownership, Token,
+        backup::SealTo,
+        sealed::{Clear, KeyId, Sealed},
+    },
     command::{Command, Entry},
-    cron::CronSpec,
-    deployer::TokenDigest,
     exec::Exec,
-    freeze::{FreezeSpec, Window},
     id::{ClusterId, CronId, Generation, MemberId, NetworkId, NodeId, ServiceId, TaskId, TokenId, UserId},
-    identity::{Identity, JoinRole, Role},
-    item::{FileMount, ItemKind, ItemSpec, NewVersion},
-    job::JobPolicy,
     login::{LogInRequest, LoginMethodSpec, Password, Proof, Provider},
-    network::NetworkSpec,
-    node::{Availability, Facts, Incarnation, NodeSpec},
+    node::{
+        Availability, Facts, Incarnation, NodeSpec,
+        freeze::{FreezeSpec, Window},
+        session::LogOptions,
+    },
     registry::Secret,
     request::{ErrorCode, ExecEnd, JoinRequest, NodeChange, ReenrolRequest, Request, TaskFilter},
-    route::{HttpPort, IngressPort, PortTls},
-    sealed::{Clear, KeyId, Sealed},
-    service::{Mode, ReleaseNote, RolloutStep, ServiceSpec, Slot, TemplateVersion},
-    session::LogOptions,
-    share::ShareSpec,
-    task::Inheritance,
+    service::{
+        Mode, ReleaseNote, RolloutStep, ServiceSpec, Slot, TemplateVersion,
+        cron::CronSpec,
+        item::{FileMount, ItemKind, ItemSpec, NewVersion},
+        job::JobPolicy,
+        task::Inheritance,
+    },
     time::ClusterTime,
-    traffic::Span,
+    traffic::{
+        Span,
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort, PortTls},
+    },
 };
 use store::Store;
 

@@ -1,8 +1,8 @@
 //! Large sets of assignments, in parts of a bounded size.
 
 use model::{
+    node::session::{Assignment, AssignmentSet},
     service::ImagePin,
-    session::{Assignment, AssignmentSet},
 };
 
 /// What an assignment's fields of a fixed size take at most, with their names.
@@ -73,13 +73,13 @@ mod tests {
     use std::sync::Arc;
 
     use model::{
-        container::ContainerSpec,
         id::{ClusterId, NodeId, ServiceId, TaskId},
-        node::Incarnation,
+        node::{
+            Incarnation,
+            session::{Fence, ManagerMessage},
+        },
         registry::DefaultRegistry,
-        service::{RestartPolicy, Slot, TemplateVersion},
-        session::{Fence, ManagerMessage},
-        task::DesiredState,
+        service::{RestartPolicy, Slot, TemplateVersion, container::ContainerSpec, task::DesiredState},
     };
 
     use super::*;

@@ -4,7 +4,11 @@
 //! The newest event's index together with its time in microseconds does not recur.
 
 use bytes::Bytes;
-use model::{event::Revision, restore::Checkpoint, sealed::Clear, time::ClusterTime};
+use model::{
+    cluster::{restore::Checkpoint, sealed::Clear},
+    event::Revision,
+    time::ClusterTime,
+};
 use proto::codec::{decode, encode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use store::Store;

@@ -8,12 +8,14 @@ use std::{
 };
 
 use model::{
-    container::{ContainerSpec, Healthcheck},
-    hook::Hook,
     id::{NodeId, ServiceId, TaskId},
-    service::{ImagePin, Rollout, RolloutState, Service, Slot, TemplateVersion},
-    session::{Assignment, AssignmentSet, ManagerMessage, set_hash},
-    task::Task,
+    node::session::{Assignment, AssignmentSet, ManagerMessage, set_hash},
+    service::{
+        ImagePin, Rollout, RolloutState, Service, Slot, TemplateVersion,
+        container::{ContainerSpec, Healthcheck},
+        hook::Hook,
+        task::Task,
+    },
     time::ClusterTime,
 };
 use planted::Bug;

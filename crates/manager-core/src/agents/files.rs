@@ -3,14 +3,18 @@
 
 use control::routes::is_ingress;
 use model::{
+    cluster::sealed::Clear,
     id::{NodeId, TaskId},
-    item::{ItemKind, TaskFile},
-    node::Node,
-    sealed::Clear,
-    session::{FileAnswer, ManagerMessage, PortCertificate},
-    task::Task,
-    template,
-    template::{Piece, Value},
+    node::{
+        Node,
+        session::{FileAnswer, ManagerMessage, PortCertificate},
+    },
+    service::{
+        item::{ItemKind, TaskFile},
+        task::Task,
+        template,
+        template::{Piece, Value},
+    },
 };
 use planted::Bug;
 use seal::SealError;

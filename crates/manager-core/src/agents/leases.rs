@@ -6,7 +6,10 @@
 //! later leader was elected before the agent asked. So whoever reads in the state since when a node
 //! is down knows that every lease began before that.
 
-use model::{id::NodeId, node::NodeState, session::ManagerMessage};
+use model::{
+    id::NodeId,
+    node::{NodeState, session::ManagerMessage},
+};
 
 use crate::{Action, agents::Agents, effects::Effects, raft::Raft};
 

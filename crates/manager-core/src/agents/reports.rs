@@ -4,9 +4,11 @@ use model::{
     command::Command,
     id::NodeId,
     message,
-    node::Facts,
-    session::{AgentMessage, ManagerMessage, TaskReport},
-    task::Observed,
+    node::{
+        Facts,
+        session::{AgentMessage, ManagerMessage, TaskReport},
+    },
+    service::task::Observed,
 };
 use store::Store;
 

@@ -4,16 +4,13 @@
 use std::collections::BTreeSet;
 
 use model::{
-    access::{User, UserChange},
-    binding::Binding,
-    cluster::ObjectKind,
+    access::{User, UserChange, binding::Binding, deployer::DeployToken},
+    cluster::{ObjectKind, restore::CONFIRM_COMMAND},
     command::Command,
-    deployer::DeployToken,
     hash::Fnv,
     id::{NodeId, UserId},
     login::LoginMethod,
     message,
-    restore::CONFIRM_COMMAND,
     status::Message,
     time::ClusterTime,
 };

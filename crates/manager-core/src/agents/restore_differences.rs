@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use model::{
     audit::{MAX_TEXT, cut},
+    cluster::restore::{CONFIRM_COMMAND, RunningTask},
     id::NodeId,
     message,
     printable::on_one_line,
     request::Waiting,
-    restore::{CONFIRM_COMMAND, RunningTask},
+    service::task::Task,
     status::{Message, SubjectKind},
-    task::Task,
 };
 use store::Store;
 

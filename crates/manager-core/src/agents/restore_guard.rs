@@ -13,12 +13,12 @@
 use std::collections::BTreeMap;
 
 use model::{
+    access::identity::Identity,
+    cluster::restore::{CONFIRM_COMMAND, Checkpoint},
     command::{Command, RestoreStep},
     id::NodeId,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode},
-    restore::{CONFIRM_COMMAND, Checkpoint},
     status::Message,
 };
 use store::Store;

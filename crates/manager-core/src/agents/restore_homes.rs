@@ -5,12 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use model::{
     cluster::{ClusterSettings, UNKNOWN_HOME},
     command::Command,
-    container::Mount,
     id::NodeId,
-    node::Node,
-    service::{Mode, Service},
-    session::Fence,
-    task::Task,
+    node::{Node, session::Fence},
+    service::{Mode, Service, container::Mount, task::Task},
 };
 use store::Store;
 

@@ -15,16 +15,18 @@ use std::{
 };
 
 use model::{
+    access::identity::Identity,
+    cluster::restore::{Checkpoint, RunningTask},
     command::{Answer, Command, Rejection},
     id::{NodeId, TaskId},
-    identity::Identity,
     message,
-    node::{Facts, Incarnation, Node, NodeState},
+    node::{
+        Facts, Incarnation, Node, NodeState,
+        session::{AgentMessage, Fence, ManagerAddress, ManagerMessage, PROTOCOL, TaskReport},
+    },
     request::Waiting,
-    restore::{Checkpoint, RunningTask},
-    session::{AgentMessage, Fence, ManagerAddress, ManagerMessage, PROTOCOL, TaskReport},
+    service::task::Observed,
     status::SubjectKind,
-    task::Observed,
     time::Instant,
 };
 use store::Store;

@@ -6,12 +6,10 @@
 use model::{
     command::Command,
     id::NodeId,
-    node::{Facts, NodeState},
+    node::{Facts, NodeState, session::TaskReport},
     request::ExecEnd,
-    session::TaskReport,
-    task::{Task, TaskState},
-    volume::{DataTask, VolumeOptions},
-    volume_copy::CopyState,
+    service::task::{Task, TaskState},
+    volume::{DataTask, VolumeOptions, copy::CopyState},
 };
 use store::Store;
 

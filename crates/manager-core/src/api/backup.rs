@@ -5,10 +5,10 @@
 //! constant-time clone.
 
 use model::{
+    access::identity::Identity,
     audit::{MAX_TEXT, Verdict, cut},
-    backup::{BackupCounts, BackupView, SealTo, short_key},
+    cluster::backup::{BackupCounts, BackupView, SealTo, short_key},
     command::Command,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, Request, Waiting},
     status::SubjectKind,

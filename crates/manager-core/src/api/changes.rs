@@ -4,19 +4,19 @@
 use std::{borrow::Cow, time::Duration};
 
 use model::{
-    backup::SealTo,
-    cluster::{ClusterSettings, Object, ObjectKind, Ownership, Token},
+    access::{
+        identity::{Identity, JoinRole},
+        share::{Resource, ResourceKind},
+    },
+    cluster::{ClusterSettings, Object, ObjectKind, Ownership, Token, backup::SealTo},
     command::{Command, Rejection},
     id::{DeployTokenId, MemberId, RequestId, ServiceId, TokenId, UserId},
-    identity::{Identity, JoinRole},
-    item::ItemKind,
     message,
     node::{Availability, NodeSpec, NodeState},
     reads,
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, Reply, Request, Response},
-    service::{ReleaseNote, RolloutStep, Service},
-    share::{Resource, ResourceKind},
+    service::{ReleaseNote, RolloutStep, Service, item::ItemKind},
     validate::Problem,
 };
 use planted::Bug;

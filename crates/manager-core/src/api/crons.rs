@@ -5,11 +5,13 @@ use std::sync::Arc;
 use control::schedule::Schedule;
 use model::{
     command::Command,
-    container::Mount,
-    cron::{Cron, CronSpec, Overlap},
     id::{CronId, ServiceId},
     message,
     request::{ApiError, ErrorCode},
+    service::{
+        container::Mount,
+        cron::{Cron, CronSpec, Overlap},
+    },
     status::Message,
     time::ClusterTime,
     validate::Problem,

@@ -7,16 +7,18 @@
 use std::cmp::Reverse;
 
 use model::{
+    access::identity::Identity,
     audit::{About, MAX_TEXT, Note, Verdict, cut, holder},
     command::{Command, Rejection},
     exec::{Exec, Program, Work},
     id::TaskId,
-    identity::Identity,
     message,
+    node::session::ManagerMessage,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace, Request, Response},
-    service::ServiceSpec,
-    session::ManagerMessage,
-    task::{Task, TaskState},
+    service::{
+        ServiceSpec,
+        task::{Task, TaskState},
+    },
     volume::DataTask,
 };
 use store::Store;

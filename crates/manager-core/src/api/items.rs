@@ -7,18 +7,20 @@ use std::{
 };
 
 use model::{
-    acme::{authority_for, is_own},
+    cluster::sealed::Clear,
     command::Command,
-    container::ContainerSpec,
-    cron::Cron,
-    item::{FileMount, Item, ItemKind, ItemSpec, NewVersion},
     message,
     node::Node,
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
-    sealed::Clear,
-    service::{Rollout, Service, ServiceSpec},
-    task::{Task, TaskState},
+    service::{
+        Rollout, Service, ServiceSpec,
+        container::ContainerSpec,
+        cron::Cron,
+        item::{FileMount, Item, ItemKind, ItemSpec, NewVersion},
+        task::{Task, TaskState},
+    },
+    traffic::acme::{authority_for, is_own},
     validate::{
         Problem, is_certificate_for, validate_certificate, validate_certificate_dates, validate_template,
     },

@@ -3,13 +3,13 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use model::{
+    access::identity::Identity,
     command::Rejection,
     id::{NodeId, TaskId},
-    identity::Identity,
     message,
+    node::session::{LogOptions, ManagerMessage},
     request::{ApiError, ErrorCode, LogSource, Response},
-    session::{LogOptions, ManagerMessage},
-    task::Task,
+    service::task::Task,
 };
 use store::Store;
 

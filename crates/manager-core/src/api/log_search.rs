@@ -1,14 +1,13 @@
 //! Which nodes are asked for what they keep of a service's logs: all, since any may have had one of its replicas.
 
 use model::{
+    access::identity::Identity,
     command::Rejection,
     id::{NodeId, ServiceId, TaskId},
-    identity::Identity,
     message,
-    probe::pattern,
+    node::session::{LogOptions, LogSearch, ManagerMessage},
     request::{ApiError, ErrorCode, LogSource, Response},
-    service::Slot,
-    session::{LogOptions, LogSearch, ManagerMessage},
+    service::{Slot, probe::pattern},
 };
 use store::Store;
 

@@ -9,8 +9,8 @@ use model::{
     command::{Command, Rejection},
     id::NetworkId,
     message,
-    network::{NetworkSpec, base_of},
     request::{ApiError, ErrorCode},
+    traffic::network::{NetworkSpec, base_of},
 };
 use store::Store;
 

@@ -2,13 +2,12 @@
 //! of the state, so that nothing here could say something else than what happens.
 
 use model::{
+    access::identity::Identity,
     audit::Origin,
     command::{Answer, Command, Entry},
     id::ServiceId,
-    identity::Identity,
     request::{ApiError, Preview, PreviewedMove, PreviewedTask, Reply, Response},
-    service::{ImagePin, Slot},
-    task::Task,
+    service::{ImagePin, Slot, task::Task},
 };
 use store::Store;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use consensus::Role;
 use model::{
+    access::identity::Identity,
     cluster::Member,
-    identity::Identity,
     message,
     node::NodeState,
     request::{ApiError, ClusterStatus, ErrorCode, Request, Response, Waiting},

@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use model::{
     command::Command,
-    item::ItemKind,
     message,
     request::{ApiError, ErrorCode},
-    route::{IngressPort, changed_target},
-    service::{Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion},
+    service::{
+        Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion,
+        item::ItemKind,
+    },
     stack::NAMESPACE,
     status::Message,
+    traffic::route::{IngressPort, changed_target},
 };
 use store::Store;
 

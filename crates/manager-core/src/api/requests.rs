@@ -7,7 +7,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use model::{
-    identity::Identity,
+    access::identity::Identity,
     message,
     request::{ApiError, Consistency, ErrorCode, Reply, Request},
 };

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use model::{
     command::Command,
-    container::{Mount, MountSource},
     message,
     request::{ApiError, ErrorCode},
-    service::{Mode, Rollout, Service, ServiceSpec, UpdateOrder},
+    service::{
+        Mode, Rollout, Service, ServiceSpec, UpdateOrder,
+        container::{Mount, MountSource},
+    },
     status::Message,
     validate::Problem,
 };

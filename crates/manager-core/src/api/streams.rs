@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use model::{
+    access::identity::Identity,
     exec::Work,
     id::ServiceId,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, Request},
     time::Instant,

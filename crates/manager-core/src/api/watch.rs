@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
+    access::identity::Identity,
     event::{Event, EventKind, Revision},
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, Reply, Response},
     time::Instant,

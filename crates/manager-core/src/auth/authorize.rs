@@ -1,10 +1,10 @@
 //! The one check that every request passes, and passes again when it has waited.
 
 use model::{
-    identity::Identity,
+    access::identity::Identity,
+    cluster::restore::{CONFIRM_COMMAND, PendingRestore},
     message,
     request::{ApiError, ErrorCode, Request},
-    restore::{CONFIRM_COMMAND, PendingRestore},
 };
 use store::Store;
 

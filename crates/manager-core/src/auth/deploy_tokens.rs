@@ -8,15 +8,16 @@
 use std::sync::Arc;
 
 use model::{
+    access::{
+        deployer::{DeployToken, DeployTokenView, DeployVerb, TokenDigest},
+        identity::Identity,
+    },
     cluster::ObjectKind,
-    deployer::{DeployToken, DeployTokenView, DeployVerb, TokenDigest},
     id::DeployTokenId,
-    identity::Identity,
     message,
     registry::{HUB, tells_registry},
-    release::ReleaseResult,
     request::{ApiError, ErrorCode, Request},
-    service::{ReleaseNote, Rollout, RolloutStep, ServiceSpec, TemplateVersion},
+    service::{ReleaseNote, Rollout, RolloutStep, ServiceSpec, TemplateVersion, release::ReleaseResult},
     time::ClusterTime,
 };
 use planted::Bug;

@@ -4,7 +4,7 @@
 //! session asks again whether issuer and binding are still those.
 
 use model::{
-    binding::{Exchange, ExchangeRequest, MAX_SESSION, choose},
+    access::binding::{Exchange, ExchangeRequest, MAX_SESSION, choose},
     command::Command,
     id::DeployTokenId,
     message,

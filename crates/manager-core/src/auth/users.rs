@@ -4,10 +4,9 @@
 //! it would be decided on the roles of before and lie in the log behind the change.
 
 use model::{
-    access::{UserChange, Verb, Whoami},
+    access::{UserChange, Verb, Whoami, identity::Identity},
     command::{Command, Rejection},
     id::UserId,
-    identity::Identity,
     login::{Provider, SEPARATOR, user_name},
     message,
     request::{ApiError, ErrorCode, Request, Response},

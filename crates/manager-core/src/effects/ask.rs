@@ -1,10 +1,10 @@
 //! A client's request while the manager works on it.
 
 use model::{
+    access::identity::Identity,
     audit,
     audit::{About, Note, Origin, Verdict},
     id::{MemberId, RequestId},
-    identity::Identity,
     request::{Consistency, Request},
 };
 

@@ -1,12 +1,14 @@
 //! A request for a certificate of the cluster's CA: by a joining machine, a renewal or a login.
 
 use model::{
-    access::{UserOrigin, UserRole},
+    access::{
+        UserOrigin, UserRole,
+        identity::{Identity, JoinRole},
+    },
     audit,
     audit::{About, Origin},
     command::Command,
     id::{MemberId, NodeId, RequestId, TokenId, UserId},
-    identity::{Identity, JoinRole},
     login::LogIn,
     node::Facts,
     request::JoinRequest,

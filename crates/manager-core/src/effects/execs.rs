@@ -1,10 +1,10 @@
 //! The commands that clients run in containers or on volumes. Each ends with its request.
 
 use model::{
+    access::identity::Identity,
     command::Command,
     exec::Exec,
     id::NodeId,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, ExecPlace},
     service::{Mode, Service},

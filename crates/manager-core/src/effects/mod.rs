@@ -12,8 +12,8 @@ use std::collections::VecDeque;
 use control::IdSource;
 use model::{
     id::{MemberId, NodeId},
+    node::session::{AgentMessage, Fence},
     request::ApiError,
-    session::{AgentMessage, Fence},
 };
 use rand_chacha::{
     ChaCha8Rng,

@@ -7,15 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use model::{
+    access::{identity::Identity, share::Resource},
     audit::Origin,
-    backup::SealTo,
+    cluster::backup::SealTo,
     command::{Command, Entry},
     id::{MemberId, NodeId, ServiceId, UserId},
-    identity::Identity,
-    item::ItemKind,
     message,
     request::{ApiError, ErrorCode},
-    share::Resource,
+    service::item::ItemKind,
     time::ClusterTime,
 };
 use proto::codec::Message as _;

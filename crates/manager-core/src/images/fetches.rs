@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use control::Fetch;
 use model::{
-    container::ContainerSpec,
     hash::Fnv,
     id::{NodeId, TaskId},
+    node::session::{FetchWish, ManagerMessage},
     registry::names_contents,
-    session::{FetchWish, ManagerMessage},
+    service::container::ContainerSpec,
 };
 use store::Store;
 

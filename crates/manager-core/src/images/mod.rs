@@ -9,8 +9,10 @@ pub(crate) mod tags;
 
 use model::{
     id::{NodeId, ServiceId},
-    service::TemplateVersion,
-    task::{Task, TaskState},
+    service::{
+        TemplateVersion,
+        task::{Task, TaskState},
+    },
     time::Instant,
 };
 use store::{Change, Store};

@@ -21,10 +21,9 @@ use std::{
 use model::{
     command::Command,
     id::{NodeId, ServiceId},
+    node::session::ManagerMessage,
     registry::{DefaultRegistry, ImageName, is_digest, names_contents, tells_registry},
-    service::{ImagePin, Service, TaskTemplate, TemplateVersion},
-    session::ManagerMessage,
-    task::Task,
+    service::{ImagePin, Service, TaskTemplate, TemplateVersion, task::Task},
     time::Instant,
 };
 use store::Store;

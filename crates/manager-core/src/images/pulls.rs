@@ -14,9 +14,9 @@ use std::{
 
 use model::{
     id::{NodeId, TaskId},
+    node::session::{ImageSource, ManagerMessage},
     registry::{ImageName, Login, full_name},
     service::{ImagePin, Service, TemplateVersion},
-    session::{ImageSource, ManagerMessage},
     time::Instant,
 };
 use seal::SealError;

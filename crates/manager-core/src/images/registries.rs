@@ -15,12 +15,11 @@ use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 use model::{
     cluster::{Object, ObjectKind},
-    container::PullPolicy,
     id::ServiceId,
     message,
     registry::{DefaultRegistry, ImageName, RegistrySpec, names_contents, tells_registry},
     request::{ApiError, ErrorCode, RegistrySaid, Request, Response, Waiting},
-    service::{ImagePin, ServiceSpec},
+    service::{ImagePin, ServiceSpec, container::PullPolicy},
     status::SubjectKind,
     time::{ClusterTime, Instant},
     validate::Problem,

@@ -3,13 +3,15 @@
 //! the service's nodes is asked, and the deployment waits for it as briefly as for a registry.
 
 use model::{
-    identity::Identity,
+    access::identity::Identity,
     message,
+    node::session::ManagerMessage,
     registry::{ImageName, names_contents, tells_registry},
     request::{ApiError, ErrorCode, Request},
-    service::{ImagePin, Mode, Service},
-    session::ManagerMessage,
-    task::{Task, TaskState},
+    service::{
+        ImagePin, Mode, Service,
+        task::{Task, TaskState},
+    },
     validate::Problem,
 };
 use store::Store;

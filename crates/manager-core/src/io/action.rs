@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{
-    acme::Order,
+    access::identity::Identity,
     id::{MemberId, NodeId},
-    identity::Identity,
+    node::session::ManagerMessage,
     request::{ApiError, Reply},
-    session::ManagerMessage,
+    traffic::acme::Order,
 };
 use seal::Keyring;
 use store::Store;

@@ -1,6 +1,6 @@
 //! Copies of the managers' state, which the shell encrypts and writes.
 
-use model::backup::{BackupView, SealTo};
+use model::cluster::backup::{BackupView, SealTo};
 use seal::Keyring;
 use store::Store;
 

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{
-    acme::{Challenge, Ordered},
-    alert::{AlertSpec, Told},
+    access::identity::Identity,
     audit::{About, Origin},
+    cluster::{
+        alert::{AlertSpec, Told},
+        sealed::Clear,
+    },
     id::{MemberId, RequestId},
-    identity::Identity,
+    node::session::AgentMessage,
     request::{ApiError, Consistency, Request},
-    sealed::Clear,
-    session::AgentMessage,
+    traffic::acme::{Challenge, Ordered},
 };
 
 use crate::io::{

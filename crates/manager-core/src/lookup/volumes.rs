@@ -6,8 +6,10 @@ use model::{
     id::NodeId,
     message,
     request::ApiError,
-    service::Service,
-    task::{DesiredState, Task, TaskState},
+    service::{
+        Service,
+        task::{DesiredState, Task, TaskState},
+    },
     volume::{VolumeMove, VolumeSpec},
 };
 use store::Store;

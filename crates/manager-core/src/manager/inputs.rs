@@ -5,8 +5,8 @@ use model::{
     command::Command,
     id::{MemberId, NodeId},
     legacy, message,
+    node::session::AgentMessage,
     request::Request,
-    session::AgentMessage,
 };
 
 use crate::{

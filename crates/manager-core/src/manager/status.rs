@@ -2,11 +2,10 @@
 
 use consensus::{Membership, Role};
 use model::{
-    deployer::TokenDigest,
+    access::{deployer::TokenDigest, identity::Identity},
+    cluster::sealed::Clear,
     id::{DeployTokenId, MemberId, NodeId},
-    identity::Identity,
     request::ApiError,
-    sealed::Clear,
     time::ClusterTime,
 };
 use store::Store;

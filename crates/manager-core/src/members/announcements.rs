@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use model::{id::MemberId, identity::Identity, time::Instant};
+use model::{access::identity::Identity, id::MemberId, time::Instant};
 use store::Store;
 
 use crate::{

@@ -6,9 +6,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
+    access::identity::JoinRole,
     audit::Origin,
     command::Command,
-    identity::JoinRole,
     message,
     request::{ApiError, ErrorCode, JoinRequest, JoinerView, Response},
     time::Instant,

@@ -24,12 +24,11 @@ use std::{
 use consensus::{ConfChange, ConfKind, Membership};
 use model::{
     audit::Verdict,
-    cluster::Member,
+    cluster::{Member, sealed::KeyId},
     command::{Answer, Command},
     id::MemberId,
     message,
     request::{ApiError, ErrorCode, Reply, Response},
-    sealed::KeyId,
     time::Instant,
 };
 use planted::Bug;

@@ -6,11 +6,10 @@
 use std::collections::VecDeque;
 
 use model::{
-    access::User,
+    access::{User, identity::Identity},
     audit::Origin,
     command::{Answer, Command},
     id::{MemberId, NodeId, UserId},
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode, ReenrolRequest, Reply, Response},
 };

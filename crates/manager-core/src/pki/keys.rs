@@ -14,11 +14,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
+    cluster::sealed::{Clear, DataKeys, KeyId},
     command::Command,
     id::MemberId,
     message,
     request::{ApiError, ErrorCode, KeysView},
-    sealed::{Clear, DataKeys, KeyId},
     status::Message,
     time::Instant,
 };

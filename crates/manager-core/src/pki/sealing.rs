@@ -6,15 +6,19 @@
 //! manager can read such an entry.
 
 use model::{
-    cluster::{Cluster, Object},
+    cluster::{
+        Cluster, Object,
+        sealed::{Clear, KeyId, LoginAt, Sealed},
+    },
     command::Command,
-    item::{Item, ItemKind, ItemSpec, NewVersion},
     login::{LoginMethod, LoginMethodSpec, Password},
     message,
     registry::{Login, LoginKind, RegistrySpec, SealedLogin},
     request::{ApiError, ErrorCode},
-    sealed::{Clear, KeyId, LoginAt, Sealed},
-    template,
+    service::{
+        item::{Item, ItemKind, ItemSpec, NewVersion},
+        template,
+    },
     validate::Problem,
 };
 use seal::{Keyring, Of, Place, SealError};

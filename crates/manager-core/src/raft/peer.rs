@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use consensus::message::Kind;
 use model::{
+    access::identity::Identity,
+    cluster::sealed::{Clear, KeyId},
     id::MemberId,
-    identity::Identity,
     message,
     request::{ApiError, ErrorCode},
-    sealed::{Clear, KeyId},
 };
 use serde::{Deserialize, Serialize};
 

@@ -8,10 +8,12 @@
 //! Not here: what an outdated node may run, which `control` decides.
 
 use model::{
-    access::UserChange,
+    access::{
+        UserChange,
+        identity::{Identity, JoinRole},
+    },
     cluster::Member,
     exec::Work,
-    identity::{Identity, JoinRole},
     message,
     request::{ApiError, ErrorCode, JoinRequest, Request},
     version,

@@ -8,12 +8,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use control::{certificates, routes::is_ingress};
 use model::{
-    acme,
-    acme::{Certificate, Challenge, Issued, Order, Ordered, Refused},
+    cluster::sealed::Clear,
     command::Command,
-    item::{ItemKind, ItemSpec},
-    sealed::Clear,
+    service::item::{ItemKind, ItemSpec},
     time::Instant,
+    traffic::{
+        acme,
+        acme::{Certificate, Challenge, Issued, Order, Ordered, Refused},
+    },
 };
 use store::Store;
 
@@ -273,7 +275,11 @@ impl Routing {
     }
 }
 
-fn note_certificate(effects: &mut Effects, certificate: Certificate, value: Option<model::item::NewVersion>) {
+fn note_certificate(
+    effects: &mut Effects,
+    certificate: Certificate,
+    value: Option<model::service::item::NewVersion>,
+) {
     let certificate = Box::new(certificate);
     effects.propose_own(Command::NoteCertificate { certificate, value }, Purpose::Certificate);
 }
@@ -283,7 +289,7 @@ fn next_version(
     pki: &mut Pki,
     secret: &str,
     value: &Clear,
-) -> Result<model::item::NewVersion, String> {
+) -> Result<model::service::item::NewVersion, String> {
     let number = raft.store().item(ItemKind::Secret, secret).map_or(0, |item| item.newest().number) + 1;
     pki.sealed_version(raft, &own(secret), number, value).map_err(|error| error.to_string())
 }

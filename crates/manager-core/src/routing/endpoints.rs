@@ -8,9 +8,8 @@ use model::{
     message,
     node::NodeState,
     request::{EndpointRow, EndpointsView, Waiting},
-    service::Service,
+    service::{Service, task::Task},
     status::Message,
-    task::Task,
 };
 use store::Store;
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use model::{command::Command, external::address_of, time::Instant};
+use model::{command::Command, time::Instant, traffic::external::address_of};
 
 use crate::{
     Action,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use model::{
     id::NodeId,
-    session::Fence,
+    node::session::Fence,
     time::{ClusterTime, Instant},
 };
 use store::{Change, Store};

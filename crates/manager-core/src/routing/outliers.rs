@@ -12,10 +12,8 @@ use model::{
     command::Command,
     id::{NodeId, ServiceId, TaskId},
     message,
-    node::{Node, NodeState},
-    service::{Rollout, RolloutState, Service, Share, Slot},
-    session::Seen,
-    task::Task,
+    node::{Node, NodeState, session::Seen},
+    service::{Rollout, RolloutState, Service, Share, Slot, task::Task},
     time::ClusterTime,
 };
 use store::Store;

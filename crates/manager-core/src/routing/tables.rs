@@ -11,13 +11,17 @@ use std::{
 
 use control::routes;
 use model::{
-    acme::Challenge,
+    cluster::sealed::Clear,
     id::{NetworkId, NodeId, ServiceId},
-    node::{Node, NodeState},
-    route::{Endpoint, NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
-    sealed::Clear,
-    session::{Fence, ManagerMessage, RouteChange},
-    task::Task,
+    node::{
+        Node, NodeState,
+        session::{Fence, ManagerMessage, RouteChange},
+    },
+    service::task::Task,
+    traffic::{
+        acme::Challenge,
+        route::{Endpoint, NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
+    },
 };
 use store::{Change, Store};
 

@@ -3,12 +3,11 @@
 use std::{iter::once, sync::Arc};
 
 use model::{
-    container::ContainerSpec,
-    hook::Hook,
-    placement::Placement,
-    release::Release,
     request::ServiceView,
-    service::{Rollout, Service, ServiceSpec, TaskTemplate, UpdatePolicy},
+    service::{
+        Rollout, Service, ServiceSpec, TaskTemplate, UpdatePolicy, container::ContainerSpec, hook::Hook,
+        placement::Placement, release::Release,
+    },
 };
 
 /// A service as its pipeline needs it: which images, how many, how far. Environment, commands, mounts and labels are none of

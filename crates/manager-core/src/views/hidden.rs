@@ -7,15 +7,10 @@
 use std::sync::Arc;
 
 use model::{
-    access::UserRole,
-    alert::AlertView,
-    container::ContainerSpec,
-    cron::Cron,
-    hidden::HIDDEN,
-    identity::Identity,
-    release::Release,
+    access::{UserRole, hidden::HIDDEN, identity::Identity},
+    cluster::alert::AlertView,
     request::{ItemView, Response, ServiceView},
-    service::{Service, ServiceSpec, TaskTemplate},
+    service::{Service, ServiceSpec, TaskTemplate, container::ContainerSpec, cron::Cron, release::Release},
     status::Message,
     validate::DOCKER_LABEL,
 };

@@ -7,19 +7,21 @@ use std::{
 };
 
 use model::{
+    access::identity::Identity,
     id::{NodeId, ServiceId},
-    identity::Identity,
-    network::Network,
     node::{Node, NodeClass, NodeState},
     policy::PolicySpec,
     request::{
         ApiError, ClusterStatus, NetworkView, NodeView, Reference, Reply, Response, ServiceRow, ServiceView,
         TaskFilter, TaskNode, TaskRow, Waiting,
     },
-    service::{Mode, Service},
+    service::{
+        Mode, Service,
+        task::{DesiredState, Task, TaskState},
+    },
     status::Message,
-    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
+    traffic::network::Network,
 };
 use store::Store;
 

@@ -3,9 +3,8 @@
 use std::{borrow::Cow, collections::BTreeSet};
 
 use model::{
-    access::UserRole,
+    access::{UserRole, identity::Identity},
     id::Generation,
-    identity::Identity,
     message,
     policy::{Breach, Policy, PolicySpec, Refusal},
     request::{PolicyVerdict, Waiting},

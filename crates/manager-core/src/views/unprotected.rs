@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use model::{container::Mount, message, service::ServiceSpec, status::Message};
+use model::{
+    message,
+    service::{ServiceSpec, container::Mount},
+    status::Message,
+};
 use store::Store;
 
 /// The volumes that services and crons write to and that were never backed up, by name.

@@ -11,16 +11,15 @@ use control::{
     schedule::Schedule,
 };
 use model::{
+    access::identity::Identity,
     audit::{MAX_TEXT, cut},
     cluster::Object,
     command::Command,
     exec::{Exec, MAX_LIFE, Work},
     id::NodeId,
-    identity::Identity,
     message,
-    node::NodeState,
+    node::{NodeState, session::ManagerMessage},
     request::{ApiError, ErrorCode, ExecEnd},
-    session::ManagerMessage,
     time::{ClusterTime, Instant},
     validate::Problem,
     volume::{BackupPlan, DataNote, DataTask, DataWork, Volume},

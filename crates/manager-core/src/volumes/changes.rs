@@ -1,14 +1,16 @@
 //! Refuses declarations that would leave a service without the data that it is expected to have.
 
 use model::{
-    container::{Mount, MountSource},
     id::NodeId,
     message,
     request::ApiError,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        container::{Mount, MountSource},
+    },
     status::Message,
     validate::Problem,
-    volume_copy::{CopyState, confirm_command},
+    volume::copy::{CopyState, confirm_command},
 };
 use store::Store;
 

@@ -2,10 +2,10 @@
 //! the agent is that of a command in a task (see `exec`), and so are its bounds and its records.
 
 use model::{
+    access::identity::Identity,
     command::Command,
     exec::{Exec, Work},
     id::{NodeId, TaskId},
-    identity::Identity,
     message,
     node::NodeClass,
     request::{ApiError, ExecPlace},

@@ -13,9 +13,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use control::{NODES_CONNECT, failover, failover::Lost};
 use model::{
+    access::identity::Identity,
     exec::{Exec, Program, Work},
     id::{NodeId, ServiceId},
-    identity::Identity,
     message,
     node::{Node, NodeState},
     request::{ApiError, ErrorCode, ExecPlace},

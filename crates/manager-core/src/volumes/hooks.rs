@@ -1,13 +1,11 @@
 //! Which container runs a volume's backup hook, and who may declare one.
 
 use model::{
-    access::Scope,
+    access::{Scope, identity::Identity},
     id::{NodeId, TaskId},
-    identity::Identity,
     message,
     request::{ApiError, Request},
-    service::{Service, ServiceSpec, Slot},
-    task::Task,
+    service::{Service, ServiceSpec, Slot, task::Task},
     volume::{Volume, VolumeSpec},
 };
 use store::{Owner, Store};

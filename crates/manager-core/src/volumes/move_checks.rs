@@ -8,9 +8,8 @@ use model::{
     message,
     node::{Availability, NodeState},
     request::{ApiError, ErrorCode},
-    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
+    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate, task::Task},
     status::{Message, ReasonCode},
-    task::Task,
     volume::{MoveStep, VolumeMove, copy_of},
 };
 use store::Store;

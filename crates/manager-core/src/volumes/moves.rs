@@ -18,9 +18,8 @@ use model::{
     id::NodeId,
     message,
     request::{ApiError, ExecEnd},
-    service::{Mode, Service},
+    service::{Mode, Service, task::Task},
     status::Message,
-    task::Task,
     time::{ClusterTime, Instant},
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove},
 };

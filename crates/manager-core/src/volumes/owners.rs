@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 
 use model::{
+    access::share::{Resource, ResourceKind},
     cluster::{Object, ObjectKind},
     command::Command,
     id::Generation,
     node::Node,
     service::{Service, ServiceSpec},
-    share::{Resource, ResourceKind},
     volume::{MAX_VOLUMES, VolumeSpec},
 };
 use store::Store;
@@ -19,7 +19,7 @@ use crate::effects::{Effects, proposals::Purpose};
 const SPARE: usize = 256;
 
 pub(crate) fn note_owners(store: &Store, effects: &mut Effects, command: &Command) {
-    let of_cron = |spec: &model::cron::CronSpec| {
+    let of_cron = |spec: &model::service::cron::CronSpec| {
         Cow::Owned(ServiceSpec { name: spec.name.clone(), ..(*spec.job).clone() })
     };
     let declared = |service: &Service| Cow::Owned((*service.spec).clone());

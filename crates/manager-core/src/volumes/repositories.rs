@@ -1,20 +1,19 @@
-//! Which [repository passwords](model::repository) a node gets.
+//! Which [repository passwords](model::volume::repository) a node gets.
 //!
 //! A backup gets the volume's own password only. Listing and restoring also read the root, where
 //! snapshots of 0.3 lie. Only the admin's password opens the root at first, so the first node that has
 //! listed snapshots with it adds the nodes' key; from then on the admin's password stays on the managers.
 
 use model::{
+    access::identity::Identity,
+    cluster::sealed::Clear,
     command::Command,
     exec::{Exec, Work},
     id::{NodeId, TaskId},
-    identity::Identity,
-    item::ItemKind,
     message,
-    repository::RootSecret,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace},
-    sealed::Clear,
-    volume::{DataOrder, DataTask, DataWork},
+    service::item::ItemKind,
+    volume::{DataOrder, DataTask, DataWork, repository::RootSecret},
 };
 use store::Store;
 

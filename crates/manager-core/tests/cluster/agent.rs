@@ -3,19 +3,23 @@
 use std::collections::BTreeMap;
 
 use model::{
+    cluster::restore::{Checkpoint, RunningTask},
     id::{NetworkId, NodeId, ServiceId, TaskId},
     message,
-    node::{Facts, Incarnation},
+    node::{
+        Facts, Incarnation,
+        session::{
+            AgentMessage, Assignment, AssignmentSet, Fence, FetchWish, FileAnswer, ManagerMessage, PROTOCOL,
+            RouteChange, TaskReport, set_hash,
+        },
+    },
     registry::{DefaultRegistry, Login},
-    restore::{Checkpoint, RunningTask},
-    route::{RouteVersion, ServiceRoute},
-    service::ImagePin,
-    session::{
-        AgentMessage, Assignment, AssignmentSet, Fence, FetchWish, FileAnswer, ManagerMessage, PROTOCOL,
-        RouteChange, TaskReport, set_hash,
+    service::{
+        ImagePin,
+        task::{DesiredState, Observed, TaskState},
     },
     status::Message,
-    task::{DesiredState, Observed, TaskState},
+    traffic::route::{RouteVersion, ServiceRoute},
 };
 
 pub struct Agent {

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use manager_core::Event;
 use model::{
-    alert::{AlertSpec, Told},
-    cluster::Object,
+    cluster::{
+        Object,
+        alert::{AlertSpec, Told},
+    },
     request::Request,
     time::ClusterTime,
 };

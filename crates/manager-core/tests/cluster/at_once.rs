@@ -1,13 +1,14 @@
 //! Changes that reach the leader in one moment: each is made, and none undoes another.
 
 use model::{
-    cluster::{ClusterSettings, Object, Ownership, PullBound},
-    container::{Mount, MountSource},
-    item::{ItemKind, ItemSpec},
-    network::NetworkSpec,
+    cluster::{ClusterSettings, Object, Ownership, PullBound, sealed::Clear},
     request::{ErrorCode, NodeChange, Request},
-    sealed::Clear,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        container::{Mount, MountSource},
+        item::{ItemKind, ItemSpec},
+    },
+    traffic::network::NetworkSpec,
     volume::{BackupPlan, VolumeSpec},
 };
 

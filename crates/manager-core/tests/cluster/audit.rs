@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use manager_core::{Config, Recovered};
 use model::{
-    access::{UserChange, UserSpec},
+    access::{
+        UserChange, UserSpec,
+        identity::{Identity, Role},
+    },
     audit::{Record, Verdict},
     command::{Command, Entry},
-    identity::{Identity, Role},
     request::{ErrorCode, Request, Response},
-    route::IngressPort,
+    traffic::route::IngressPort,
 };
 use proto::codec::decode;
 

@@ -1,10 +1,10 @@
 //! Another authority in place of the present one: who is told, who is waited for, what the leader seals.
 
 use model::{
+    access::identity::{Identity, JoinRole},
+    cluster::sealed::Clear,
     id::NodeId,
-    identity::{Identity, JoinRole},
     request::{ApiError, AuthorityView, ErrorCode, Request, Response, Successor},
-    sealed::Clear,
     status::ReasonCode,
 };
 

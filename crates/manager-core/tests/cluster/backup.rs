@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use manager_core::{Backup, Config, Event, restore};
 use model::{
-    backup::SealTo,
-    cluster::ClusterSettings,
-    cron::RunState,
+    access::identity::Identity,
+    cluster::{ClusterSettings, backup::SealTo},
     id::{MemberId, TaskId},
-    identity::Identity,
-    job::{JobPolicy, OnLost},
     message,
+    node::session::{AgentMessage, TaskReport},
     request::{ErrorCode, Request},
-    service::{RolloutState, ServiceSpec, UpdateOrder},
-    session::{AgentMessage, TaskReport},
-    task::{Observed, TaskState},
+    service::{
+        RolloutState, ServiceSpec, UpdateOrder,
+        cron::RunState,
+        job::{JobPolicy, OnLost},
+        task::{Observed, TaskState},
+    },
 };
 
 use crate::{
@@ -254,7 +255,7 @@ fn a_volume_that_only_a_cron_mounts_is_doubted_too() {
     world.until("it is gone", |world| world.store(ONE).services().next().is_none());
     let (name, schedule) = ("dump".into(), "1 1 1 1 *".into());
     world.admin(Request::SetCron(
-        model::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
+        model::service::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
     ));
     let own = world.agents.keys().copied().find(|node| *node != other).expect("its node");
     let has_it =
@@ -330,7 +331,7 @@ fn a_hook_of_the_backup_is_marked_for_its_node_and_a_rehearsal_is_not_backed_up(
     let mut second = spec("db", 1);
     second.template.container.image = "app:2".into();
     second.update.pre_deploy =
-        Some(model::hook::Hook { command: vec!["migrate".into()], ..Default::default() });
+        Some(model::service::hook::Hook { command: vec!["migrate".into()], ..Default::default() });
     let expected = world.store(ONE).service_by_name("db").expect("known").generation;
     world.admin(Request::UpdateService { service: "db".into(), expected, spec: second.into() });
     let hook = |world: &World| {

@@ -4,15 +4,18 @@ use std::{collections::BTreeMap, time::Duration};
 
 use manager_core::Event;
 use model::{
-    acme::{AcmeSpec, Issued, Order, Ordered, Refused},
-    cluster::{Object, ObjectKind},
+    cluster::{Object, ObjectKind, sealed::Clear},
     id::NodeId,
-    item::{ItemKind, ItemSpec, MAX_ITEMS},
     request::{Request, Response},
-    route::{HttpPort, IngressPort, PortTls},
-    sealed::Clear,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        item::{ItemKind, ItemSpec, MAX_ITEMS},
+    },
     time::ClusterTime,
+    traffic::{
+        acme::{AcmeSpec, Issued, Order, Ordered, Refused},
+        route::{HttpPort, IngressPort, PortTls},
+    },
 };
 use seal::Keyring;
 

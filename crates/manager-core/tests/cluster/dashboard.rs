@@ -1,9 +1,11 @@
 //! Dashboard sessions and login tokens in the replicated state.
 
 use model::{
-    dashboard::{LOGIN_TOKEN_TTL, MAX_PER_IDENTITY, SessionChange},
-    deployer::TokenDigest,
-    identity::Identity,
+    access::{
+        dashboard::{LOGIN_TOKEN_TTL, MAX_PER_IDENTITY, SessionChange},
+        deployer::TokenDigest,
+        identity::Identity,
+    },
     request::Request,
 };
 

@@ -4,19 +4,21 @@ use std::time::Duration;
 
 use manager_core::{RegistryAnswer, RegistryQuestion, RegistryResponse};
 use model::{
+    access::{
+        deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
+        identity::{Identity, JoinRole},
+    },
     cluster::{Object, ObjectKind},
     command::Answer,
-    container::PullPolicy,
-    deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
     event::EventKind,
-    freeze::FreezeSpec,
     id::{DeployTokenId, Generation},
-    identity::{Identity, JoinRole},
-    node::NodeSpec,
+    node::{NodeSpec, freeze::FreezeSpec, session::LogOptions},
     registry::RegistrySpec,
     request::{Consistency, ErrorCode, NodeChange, Request, Response, TaskFilter},
-    service::{CanaryPolicy, Promotion, ReleaseNote, RolloutStep, ServiceSpec, Share, TemplateVersion},
-    session::LogOptions,
+    service::{
+        CanaryPolicy, Promotion, ReleaseNote, RolloutStep, ServiceSpec, Share, TemplateVersion,
+        container::PullPolicy,
+    },
 };
 
 use crate::world::{CSR, ONE, World, admin, spec};
@@ -81,20 +83,20 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
     let plain = ReleaseNote::default;
     let node_change = NodeChange::default();
     let settings = model::cluster::ClusterSettings::default();
-    let cron = model::cron::CronSpec {
+    let cron = model::service::cron::CronSpec {
         name: "sync".into(),
         schedule: "12 4 * * *".into(),
         zone: "Europe/Paris".into(),
         job: {
             let mut job = spec("sum", 1);
-            job.job = Some(model::job::JobPolicy::default());
+            job.job = Some(model::service::job::JobPolicy::default());
             job.into()
         },
-        ..model::cron::CronSpec::default()
+        ..model::service::cron::CronSpec::default()
     };
     let freeze = FreezeSpec {
         name: "beam".into(),
-        windows: vec![model::freeze::Window {
+        windows: vec![model::node::freeze::Window {
             from: model::time::ClusterTime(1),
             until: model::time::ClusterTime(u64::MAX),
         }],
@@ -106,13 +108,13 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
         expected: Generation(1),
         spec: service("web", &digest('b')).into(),
     };
-    let issuer = model::issuer::IssuerSpec {
+    let issuer = model::access::issuer::IssuerSpec {
         name: "gitlab".into(),
         url: "https://gitlab.example".into(),
         audience: "orch.example".into(),
         authority: None,
     };
-    let binding = model::binding::BindingSpec {
+    let binding = model::access::binding::BindingSpec {
         name: "ci".into(),
         service: "web".into(),
         image: "reg.example/web".into(),
@@ -120,9 +122,9 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
         issuer: "gitlab".into(),
         project_id: 42,
         ref_name: "main".into(),
-        ..model::binding::BindingSpec::default()
+        ..model::access::binding::BindingSpec::default()
     };
-    let exchange = model::binding::ExchangeRequest {
+    let exchange = model::access::binding::ExchangeRequest {
         id_token: model::registry::Secret::default(),
         binding: None,
         digest: TokenDigest([1; 32]),
@@ -208,7 +210,10 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
         (Request::ReplaceMember { address: "m:1".into(), csr: CSR.into() }, Some("managers")),
         (Request::UpdateMember { address: "m:1".into(), version: "9".into() }, Some("managers")),
         (
-            Request::CreateNetwork(model::network::NetworkSpec { name: "n".into(), ..Default::default() }),
+            Request::CreateNetwork(model::traffic::network::NetworkSpec {
+                name: "n".into(),
+                ..Default::default()
+            }),
             Some("networks"),
         ),
         (Request::RemoveNetwork("shop".into()), Some("networks")),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     request::{Request, Response},
-    task::Task,
+    service::task::Task,
 };
 
 use crate::world::{ONE, World, admin, spec, text};

@@ -110,7 +110,7 @@ fn the_same_seed_gives_the_same_run() {
 fn a_full_disk_puts_decisions_off_and_wakes_nobody_for_them() {
     let mut world = World::new(15);
     let ttl = Duration::from_secs(60);
-    let role = model::identity::JoinRole::Agent;
+    let role = model::access::identity::JoinRole::Agent;
     let node_spec = model::node::NodeSpec::default();
     world.admin(Request::CreateToken { role, ttl, uses: 1, node_spec });
     let tokens = |world: &World| world.store(ONE).tokens().count();

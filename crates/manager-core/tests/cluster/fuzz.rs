@@ -7,23 +7,27 @@ use bytes::Bytes;
 use fuzz::Fuzz;
 use manager_core::{Action, Event, Manager, Recovered, SnapshotBlob};
 use model::{
-    access::{UserChange, UserSpec, Verb},
-    binding::{BindingSpec, ExchangeRequest},
+    access::{
+        UserChange, UserSpec, Verb,
+        binding::{BindingSpec, ExchangeRequest},
+        deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
+        identity::{Identity, JoinRole},
+        issuer::IssuerSpec,
+    },
     cluster::{Object, ObjectKind},
-    cron::CronSpec,
-    deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
-    freeze::{FreezeSpec, Window},
     id::MemberId,
-    identity::{Identity, JoinRole},
-    issuer::IssuerSpec,
-    job::JobPolicy,
+    node::{
+        freeze::{FreezeSpec, Window},
+        session::{AgentMessage, Seen},
+    },
     policy::PolicySpec,
     registry::{Login, RegistrySpec, Secret},
     request::{Consistency, ReenrolRequest, Request, TaskFilter},
-    service::{CanaryPolicy, ImagePin, ReleaseNote, RestartPolicy, RolloutStep, TemplateVersion},
-    session::{AgentMessage, Seen},
+    service::{
+        CanaryPolicy, ImagePin, ReleaseNote, RestartPolicy, RolloutStep, TemplateVersion, cron::CronSpec,
+        job::JobPolicy, task::TaskState,
+    },
     status::Message,
-    task::TaskState,
     time::ClusterTime,
     traffic::ServiceCounts,
 };

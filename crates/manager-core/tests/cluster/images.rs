@@ -5,21 +5,20 @@ use std::time::Duration;
 
 use manager_core::{RegistryAnswer, RegistryQuestion, RegistryRequest, RegistryResponse};
 use model::{
-    cluster::{ClusterSettings, Object},
-    container::{Mount, MountSource},
-    cron::{CronSpec, Overlap},
+    cluster::{ClusterSettings, Object, sealed::Clear},
     id::NodeId,
-    item::{FileMount, ItemKind, ItemSpec},
-    job::JobPolicy,
+    node::session::AgentMessage,
     registry::{DefaultRegistry, RegistrySpec},
     request::{ApiError, ErrorCode, Request, Response},
-    sealed::Clear,
     service::{
         CanaryPolicy, FailureAction, ImagePin, Mode, Promotion, ReleaseNote, RestartPolicy, RolloutState,
         RolloutStep, Service, ServiceSpec, UpdateOrder,
+        container::{Mount, MountSource},
+        cron::{CronSpec, Overlap},
+        item::{FileMount, ItemKind, ItemSpec},
+        job::JobPolicy,
+        task::TaskState,
     },
-    session::AgentMessage,
-    task::TaskState,
 };
 
 use crate::world::{ONE, World, admin, spec, text};
@@ -81,8 +80,8 @@ fn create(world: &mut World, image: &str) {
 fn settled(world: &mut World) {
     world.until("it runs as declared", |world| {
         let service = web(world);
-        let current = |task: &&model::task::Task| task.template == service.template;
-        let healthy = |task: &model::task::Task| task.observed.is_healthy();
+        let current = |task: &&model::service::task::Task| task.template == service.template;
+        let healthy = |task: &model::service::task::Task| task.observed.is_healthy();
         !service.is_rolling() && world.store(ONE).tasks().filter(current).any(healthy)
     });
 }

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use manager_core::Knobs;
 use model::{
-    container::{Healthcheck, Mount, MountSource},
-    cron::{CronSpec, Overlap, RunState},
-    item::{FileMount, ItemKind, ItemSpec},
-    job::{JobPolicy, JobState},
+    cluster::sealed::Clear,
     request::{ErrorCode, Request},
-    sealed::Clear,
-    service::{RestartPolicy, ServiceSpec},
-    task::TaskState,
+    service::{
+        RestartPolicy, ServiceSpec,
+        container::{Healthcheck, Mount, MountSource},
+        cron::{CronSpec, Overlap, RunState},
+        item::{FileMount, ItemKind, ItemSpec},
+        job::{JobPolicy, JobState},
+        task::TaskState,
+    },
     time::ClusterTime,
 };
 

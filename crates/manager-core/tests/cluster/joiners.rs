@@ -1,8 +1,8 @@
 //! Managers that join where an administrator has to approve them.
 
 use model::{
+    access::identity::{Identity, JoinRole},
     cluster::ClusterSettings,
-    identity::{Identity, JoinRole},
     request::{ApiError, ErrorCode, JoinerView, Request, Response},
     status::ReasonCode,
 };

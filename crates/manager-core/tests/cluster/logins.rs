@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use manager_core::{Event, LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 use model::{
-    access::UserChange,
-    identity::Identity,
+    access::{UserChange, identity::Identity},
     login::{Directory, LogInRequest, LoginMethodSpec, Password, People, Proof, Provider, Search},
     request::{ErrorCode, Request, Response},
 };

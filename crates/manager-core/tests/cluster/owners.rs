@@ -3,25 +3,31 @@
 use std::time::Duration;
 
 use model::{
-    access::{UserRole, UserSpec},
-    alert::AlertSpec,
-    cluster::{ClusterSettings, Object, ObjectKind, Ownership},
+    access::{
+        UserRole, UserSpec,
+        identity::Identity,
+        share::{ShareSpec, all_teams},
+    },
+    cluster::{ClusterSettings, Object, ObjectKind, Ownership, alert::AlertSpec, sealed::Clear},
     command::Answer,
-    container::{Mount, MountSource},
-    cron::CronSpec,
-    identity::Identity,
-    item::{FileMount, ItemKind, ItemSpec},
-    job::JobPolicy,
-    network::NetworkSpec,
-    node::Facts,
+    node::{
+        Facts,
+        session::{AgentMessage, LogOptions, LogSearch},
+    },
     policy::{PolicySpec, Quota},
     request::{ErrorCode, Request, Response},
-    route::{HttpPort, IngressPort},
-    sealed::Clear,
-    service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec, UpdateOrder},
-    session::{AgentMessage, LogOptions, LogSearch},
-    share::{ShareSpec, all_teams},
+    service::{
+        CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec, UpdateOrder,
+        container::{Mount, MountSource},
+        cron::CronSpec,
+        item::{FileMount, ItemKind, ItemSpec},
+        job::JobPolicy,
+    },
     status::ReasonCode,
+    traffic::{
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort},
+    },
     volume::DataTask,
 };
 

@@ -1,17 +1,21 @@
 //! Policies at the leader: what it refuses, what it could not know, what a retry is answered.
 
 use model::{
-    access::{DEFAULT_LIFE, UserRole, UserSpec},
+    access::{
+        DEFAULT_LIFE, UserRole, UserSpec,
+        identity::{Identity, Role},
+    },
     audit::Origin,
     cluster::{Object, ObjectKind},
     command::{Command, Entry},
-    container::{Mount, MountSource},
     id::ServiceId,
-    identity::{Identity, Role},
     policy::PolicySpec,
     request::{ErrorCode, Request, Response},
-    route::{HttpPort, IngressPort, PortTls},
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        container::{Mount, MountSource},
+    },
+    traffic::route::{HttpPort, IngressPort, PortTls},
 };
 
 use crate::world::{ONE, World, admin, spec, told};

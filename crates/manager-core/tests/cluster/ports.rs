@@ -6,15 +6,17 @@ use model::{
     audit::Origin,
     cluster::Object,
     command::{Command, Entry},
-    container::{Mount, MountSource, PortSpec, Protocol},
-    cron::CronSpec,
-    freeze::{FreezeSpec, Window},
     id::ServiceId,
-    job::JobPolicy,
+    node::freeze::{FreezeSpec, Window},
     policy::{Grants, PolicySpec},
     request::{ErrorCode, NodeChange, Request, Response},
-    route::IngressPort,
-    service::{ReleaseNote, ServiceSpec},
+    service::{
+        ReleaseNote, ServiceSpec,
+        container::{Mount, MountSource, PortSpec, Protocol},
+        cron::CronSpec,
+        job::JobPolicy,
+    },
+    traffic::route::IngressPort,
 };
 
 use crate::world::{ONE, World, admin, spec, told};

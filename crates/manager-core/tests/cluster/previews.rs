@@ -28,7 +28,7 @@ fn is_settled(world: &World, id: ServiceId) -> bool {
     let Mode::Replicated(wanted) = service.spec.mode else { return false };
     let tasks: Vec<_> = store.replicas_of_service(id).filter(|task| task.is_active()).collect();
     let is_over = service.rollout.as_ref().is_none_or(|rollout| rollout.state == RolloutState::Done);
-    let fits = |task: &&model::task::Task| task.observed.is_healthy() && store.is_current(task);
+    let fits = |task: &&model::service::task::Task| task.observed.is_healthy() && store.is_current(task);
     is_over && tasks.len() == wanted as usize && tasks.iter().all(fits)
 }
 

@@ -2,9 +2,9 @@
 
 use model::{
     cluster::{Object, ObjectKind},
-    container::Ulimit,
     policy::PolicySpec,
     request::{ErrorCode, Request},
+    service::container::Ulimit,
 };
 
 use crate::world::{ONE, World, admin, spec, told};

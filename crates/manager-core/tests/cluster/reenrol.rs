@@ -2,8 +2,8 @@
 //! as one.
 
 use model::{
+    access::identity::Identity,
     id::NodeId,
-    identity::Identity,
     request::{ApiError, ErrorCode, ReenrolRequest, Request, Response},
     status::ReasonCode,
 };

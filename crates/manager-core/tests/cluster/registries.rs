@@ -6,13 +6,13 @@ use manager_core::{
     Event, RegistryAnswer, RegistryQuestion, RegistryRefusal, RegistryRequest, RegistryResponse,
 };
 use model::{
+    access::identity::Identity,
     cluster::{ClusterSettings, Object, ObjectKind, PullBound},
     id::{NodeId, TaskId},
-    identity::Identity,
+    node::session::AgentMessage,
     registry::{Login, RegistrySpec, Secret},
     request::{ApiError, ErrorCode, NodeChange, Request, Response},
     service::{ImagePin, ReleaseNote, ServiceSpec},
-    session::AgentMessage,
 };
 
 use crate::world::{ONE, World, admin, spec};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use manager_core::{Config, Recovered};
 use model::{
+    access::identity::{Identity, JoinRole},
     id::MemberId,
-    identity::{Identity, JoinRole},
     request::{ApiError, ErrorCode, Request, Response},
     status::ReasonCode,
 };

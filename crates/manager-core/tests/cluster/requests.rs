@@ -4,17 +4,19 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use manager_core::{Event, Knobs, SpaceState};
 use model::{
+    access::identity::{Identity, JoinRole, Role},
     cluster::ClusterSettings,
     command::Answer,
-    container::{Mount, MountSource},
-    cron::CronSpec,
-    identity::{Identity, JoinRole, Role},
-    job::JobPolicy,
-    network::{AddressPool, NetworkSpec},
     node::Availability,
     request::{Consistency, ErrorCode, NodeChange, Request, Response},
-    service::{CanaryPolicy, Promotion, ReleaseNote, RestartCondition, RolloutStep, ServiceSpec},
+    service::{
+        CanaryPolicy, Promotion, ReleaseNote, RestartCondition, RolloutStep, ServiceSpec,
+        container::{Mount, MountSource},
+        cron::CronSpec,
+        job::JobPolicy,
+    },
     status::ReasonCode,
+    traffic::network::{AddressPool, NetworkSpec},
 };
 
 use crate::world::{CSR, ONE, World, admin, spec, told};
@@ -585,7 +587,7 @@ fn a_node_whose_replicas_have_no_other_place_is_drained_on_request_only() {
 
 #[test]
 fn a_freeze_begins_and_ends_also_while_nothing_is_written() {
-    use model::freeze::{FreezeSpec, FreezeView, Window};
+    use model::node::freeze::{FreezeSpec, FreezeView, Window};
     let mut world = World::new(48);
     let node = world.join_node();
     world.connect(node, None);

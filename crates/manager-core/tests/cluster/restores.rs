@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use manager_core::Recovered;
 use model::{
-    access::{UserRole, UserSpec},
+    access::{UserRole, UserSpec, identity::Identity},
     id::{NodeId, TaskId},
-    identity::Identity,
     request::{ErrorCode, Request, Response, Waiting},
     status::ReasonCode,
 };
@@ -224,8 +223,10 @@ fn assert_waits_for_confirmation(world: &mut World, node: NodeId) {
 
 /// Service and image of each task that the node is told to run.
 fn images(world: &World, node: NodeId) -> Vec<String> {
-    let running =
-        world.agents[&node].held.values().filter(|it| it.desired == model::task::DesiredState::Running);
+    let running = world.agents[&node]
+        .held
+        .values()
+        .filter(|it| it.desired == model::service::task::DesiredState::Running);
     let mut images: Vec<_> =
         running.map(|it| format!("{} {}", it.service_name, it.container.image)).collect();
     images.sort();

@@ -6,11 +6,10 @@ use control::routes;
 use manager_core::Knobs;
 use model::{
     id::NodeId,
-    network::NetworkSpec,
     node::NodeClass,
     request::{NodeChange, Request, Response},
-    route::IngressPort,
     service::{CanaryPolicy, Promotion, RolloutStep, Service, ServiceSpec, TemplateVersion},
+    traffic::{network::NetworkSpec, route::IngressPort},
 };
 
 use crate::{
@@ -177,7 +176,7 @@ fn a_workstation_hears_of_an_ingress_node_that_is_back() {
     let class = NodeChange { class: Some(NodeClass::Workstation), ..NodeChange::default() };
     world.admin(Request::UpdateNode { node: workstation.to_string(), change: class });
     world.run_for(Duration::from_secs(1));
-    world.say(server, model::session::AgentMessage::Facts(world.agents[&server].facts()));
+    world.say(server, model::node::session::AgentMessage::Facts(world.agents[&server].facts()));
     world.run_for(Duration::from_secs(1));
     world.away.insert(server);
     world.hang_up(server);
@@ -205,7 +204,8 @@ fn a_down_nodes_tasks_leave_the_routes_and_large_tables_come_in_parts() {
     world.away.insert(nodes[1]);
     world.hang_up(nodes[1]);
     let gone = |world: &World| {
-        let here = |route: &model::route::ServiceRoute| route.endpoints.iter().all(|e| e.node == nodes[0]);
+        let here =
+            |route: &model::traffic::route::ServiceRoute| route.endpoints.iter().all(|e| e.node == nodes[0]);
         world.agents[&nodes[0]].routes.values().all(here)
     };
     world.until("no route leads to a node that is down", gone);
@@ -224,7 +224,7 @@ fn a_node_that_does_not_confirm_its_routes_is_named() {
     };
     assert_eq!(behind(&mut world).len(), 1);
     let version = world.agents[&node].routed.expect("a version");
-    world.say(node, model::session::AgentMessage::Routed(version));
+    world.say(node, model::node::session::AgentMessage::Routed(version));
     assert!(behind(&mut world).is_empty());
 }
 

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use manager_core::RegistryRequest;
 use model::{
-    cluster::Object,
+    access::identity::{Identity, JoinRole},
+    cluster::{
+        Object,
+        sealed::{KeyId, Sealed},
+    },
     id::NodeId,
-    identity::{Identity, JoinRole},
     login::{LoginMethodSpec, Password, Provider},
+    node::session::AgentMessage,
     registry::{Login, RegistrySpec, Secret},
     request::{ErrorCode, Request, Response},
-    sealed::{KeyId, Sealed},
-    session::AgentMessage,
 };
 use seal::{DataKey, Keyring};
 

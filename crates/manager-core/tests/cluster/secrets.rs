@@ -3,19 +3,25 @@
 use std::time::Duration;
 
 use model::{
-    cluster::{Object, ObjectKind},
+    cluster::{
+        Object, ObjectKind,
+        sealed::{Clear, KeyId},
+    },
     command::Answer,
-    freeze::{FreezeSpec, Window},
     id::{NodeId, TaskId},
-    item::{FileMount, ItemKind, ItemSpec},
-    node::NodeClass,
+    node::{
+        NodeClass,
+        freeze::{FreezeSpec, Window},
+        session::{AgentMessage, FileAnswer},
+    },
     request::{ApiError, ErrorCode, KeysView, NodeChange, Request, Response},
-    route::{HttpPort, IngressPort, PortTls},
-    sealed::{Clear, KeyId},
-    service::ServiceSpec,
-    session::{AgentMessage, FileAnswer},
+    service::{
+        ServiceSpec,
+        item::{FileMount, ItemKind, ItemSpec},
+    },
     status::ReasonCode,
     time::ClusterTime,
+    traffic::route::{HttpPort, IngressPort, PortTls},
 };
 
 use crate::world::{ONE, TWO, World, admin, spec, told};

@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use manager_core::Event;
 use model::{
+    access::identity::Identity,
     cluster::ClusterSettings,
     id::{NodeId, TaskId},
-    identity::Identity,
     message,
-    node::{Facts, NodeClass, NodeState, Patience},
+    node::{
+        Facts, NodeClass, NodeState, Patience,
+        session::{AgentMessage, LogOptions, ManagerMessage, TaskReport},
+    },
     request::{NodeChange, Request, Response},
-    service::{Mode, RestartCondition, ServiceSpec},
-    session::{AgentMessage, LogOptions, ManagerMessage, TaskReport},
+    service::{
+        Mode, RestartCondition, ServiceSpec,
+        task::{Observed, TaskState},
+    },
     status::ReasonCode,
-    task::{Observed, TaskState},
     time::WallTime,
 };
 

@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use manager_core::{RegistryAnswer, RegistryQuestion, RegistryRefusal, RegistryRequest, RegistryResponse};
 use model::{
+    access::{
+        deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
+        identity::Identity,
+    },
     cluster::{Object, ObjectKind},
     command::Answer,
-    cron::CronSpec,
-    deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
-    identity::Identity,
-    job::JobPolicy,
     policy::PolicySpec,
     registry::{DefaultRegistry, RegistrySpec},
     request::{ApiError, ErrorCode, Request, Response},
-    service::{ReleaseNote, RestartPolicy, Service, ServiceSpec, TemplateVersion},
+    service::{
+        ReleaseNote, RestartPolicy, Service, ServiceSpec, TemplateVersion, cron::CronSpec, job::JobPolicy,
+    },
     signature::{FoundSignature, ImageSignature},
 };
 

@@ -1,10 +1,9 @@
 //! What agents are told about the data of a slot.
 
 use model::{
+    node::session::{AgentMessage, TaskReport},
     request::Request,
-    session::{AgentMessage, TaskReport},
-    storage::Storage,
-    task::TaskState,
+    service::{storage::Storage, task::TaskState},
 };
 
 use crate::world::{ONE, World};

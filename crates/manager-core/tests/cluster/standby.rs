@@ -5,8 +5,10 @@ use std::time::Duration;
 use model::{
     exec::{Exec, Work},
     request::{Request, Response},
-    service::UpdateOrder,
-    task::{Task, TaskState},
+    service::{
+        UpdateOrder,
+        task::{Task, TaskState},
+    },
 };
 
 use crate::world::{ONE, World, spec};

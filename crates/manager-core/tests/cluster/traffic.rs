@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use model::{
     id::{NodeId, TaskId},
-    node::NodeState,
+    node::{
+        NodeState,
+        session::{AgentMessage, Seen},
+    },
     request::{Request, Response},
-    route::IngressPort,
     service::{ServiceSpec, UpdateOrder},
-    session::{AgentMessage, Seen},
-    traffic::{Counts, ServiceCounts, Span, Traffic},
+    traffic::{Counts, ServiceCounts, Span, Traffic, route::IngressPort},
 };
 
 use crate::world::{ONE, World, spec};

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use model::{
-    access::{UserChange, UserSpec, Verb},
+    access::{UserChange, UserSpec, Verb, identity::Identity},
     command::Answer,
-    container::{Mount, MountSource},
-    cron::CronSpec,
     id::{MemberId, UserId},
-    identity::Identity,
-    job::JobPolicy,
+    node::session::{AgentMessage, TaskReport},
     request::{Consistency, ErrorCode, Request, Response, TaskFilter},
-    service::{RestartPolicy, ServiceSpec},
-    session::{AgentMessage, TaskReport},
-    task::{Attempt, Exit, Observed, TaskState},
+    service::{
+        RestartPolicy, ServiceSpec,
+        container::{Mount, MountSource},
+        cron::CronSpec,
+        job::JobPolicy,
+        task::{Attempt, Exit, Observed, TaskState},
+    },
 };
 
 use crate::world::{CSR, ONE, World, admin, spec};
@@ -361,6 +362,6 @@ fn another_admin_revokes_the_certificate_of_init_with_its_streams_and_renewals()
         );
     }
     world.insist(user, Request::RemoveUser("admin".into())).expect("the last admin leaves");
-    let root = Identity::Operator { name: "root@local".into(), role: model::identity::Role::Admin };
+    let root = Identity::Operator { name: "root@local".into(), role: model::access::identity::Role::Admin };
     world.insist(root, Request::ListUsers).expect("the local socket still works");
 }

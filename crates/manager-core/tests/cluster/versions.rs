@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use model::{
-    access::UserChange,
+    access::{
+        UserChange,
+        identity::{Identity, JoinRole},
+    },
     cluster::{Object, ObjectKind},
-    freeze::{FreezeSpec, Window},
     id::MemberId,
-    identity::{Identity, JoinRole},
-    node::NodeState,
+    node::{
+        NodeState,
+        freeze::{FreezeSpec, Window},
+        session::AgentMessage,
+    },
     request::{ApiError, ErrorCode, Request, Response},
-    session::AgentMessage,
     time::ClusterTime,
 };
 
@@ -75,9 +79,9 @@ fn a_task_s_storage_enters_the_log_once_all_managers_run_one_version() {
         |world: &World| world.store(ONE).tasks().find(|task| task.is_active()).expect("a task").clone();
     let mut observed = task(&world).observed;
     let volumes = [("/data".to_owned(), "0a".repeat(32))].into();
-    observed.storage = Some(Box::new(model::storage::Storage { volumes, ..Default::default() }));
+    observed.storage = Some(Box::new(model::service::storage::Storage { volumes, ..Default::default() }));
     observed.restarts = 1;
-    let report = model::session::TaskReport { task: task(&world).id, observed };
+    let report = model::node::session::TaskReport { task: task(&world).id, observed };
     world.say(node, AgentMessage::Report(vec![report]));
     world.until("the rest of the report", |world| task(world).observed.restarts == 1);
     assert_eq!(task(&world).observed.storage, None);

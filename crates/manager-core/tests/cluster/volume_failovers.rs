@@ -5,13 +5,14 @@ use std::{sync::Arc, time::Duration};
 
 use model::{
     cluster::{ClusterSettings, Object},
-    container::MountSource,
     id::NodeId,
-    node::{Availability, Facts},
+    node::{Availability, Facts, session::AgentMessage},
     request::{NodeChange, Request, Response},
-    service::{Failover, FailoverTo, ServiceSpec, UpdateOrder},
-    session::AgentMessage,
-    task::{Task, TaskState},
+    service::{
+        Failover, FailoverTo, ServiceSpec, UpdateOrder,
+        container::MountSource,
+        task::{Task, TaskState},
+    },
     volume::{BackupPlan, MoveStep, Snapshot, VolumeSpec},
 };
 
@@ -690,7 +691,7 @@ fn reader_with_a_volume_of_its_own_holds_no_failover_back() {
     (spec.failover, spec.template.container.lease) = (None, None);
     let mounts = &mut spec.template.container.mounts;
     let source = MountSource::Volume("reports".into());
-    mounts.push(model::container::Mount { source, target: "/reports".into(), ..mounts[0].clone() });
+    mounts.push(model::service::container::Mount { source, target: "/reports".into(), ..mounts[0].clone() });
     mounts[0].read_only = true;
     world.admin(Request::CreateService(Arc::new(spec)));
     lose(&mut world, own);

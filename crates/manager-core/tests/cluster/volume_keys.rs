@@ -1,13 +1,12 @@
 //! Which repository passwords a node gets.
 
 use model::{
+    access::identity::Identity,
+    cluster::sealed::Clear,
     exec::{Exec, Work},
-    identity::Identity,
-    item::ItemKind,
-    repository::RootSecret,
     request::{ExecEnd, Request},
-    sealed::Clear,
-    volume::{DataTask, DataWork},
+    service::item::ItemKind,
+    volume::{DataTask, DataWork, repository::RootSecret},
 };
 
 use crate::{

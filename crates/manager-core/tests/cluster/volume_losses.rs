@@ -3,16 +3,17 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use model::{
-    container::{Mount, MountSource},
+    access::identity::Identity,
     exec::{Exec, Work},
     id::NodeId,
-    identity::Identity,
-    job::JobPolicy,
-    node::Facts,
+    node::{Facts, session::AgentMessage},
     request::{ApiError, ExecEnd, Request, Response},
-    service::{Failover, FailoverTo, Mode, RestartPolicy, ServiceSpec},
-    session::AgentMessage,
-    task::{Task, TaskState},
+    service::{
+        Failover, FailoverTo, Mode, RestartPolicy, ServiceSpec,
+        container::{Mount, MountSource},
+        job::JobPolicy,
+        task::{Task, TaskState},
+    },
     volume::{DataTask, DataWork, Snapshot},
 };
 

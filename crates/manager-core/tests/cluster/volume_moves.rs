@@ -2,19 +2,19 @@
 //! stay stopped.
 
 use model::{
-    cluster::Object,
-    container::{Mount, MountSource},
+    access::identity::Identity,
+    cluster::{Object, sealed::Clear},
     exec::{Exec, Work},
     id::NodeId,
-    identity::Identity,
-    item::{FileMount, ItemKind, ItemSpec},
-    node::{Availability, Facts},
+    node::{Availability, Facts, session::AgentMessage},
     request::{ErrorCode, ExecEnd, NodeChange, Request},
-    sealed::Clear,
-    service::{Mode, ServiceSpec},
-    session::AgentMessage,
+    service::{
+        Mode, ServiceSpec,
+        container::{Mount, MountSource},
+        item::{FileMount, ItemKind, ItemSpec},
+        task::{DesiredState, Task, TaskState},
+    },
     status::ReasonCode,
-    task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataTask, DataWork, MoveStep, Snapshot, VolumeMove, VolumeSpec},
 };
 
@@ -87,7 +87,7 @@ fn services_stop_for_the_rest_of_the_data_and_start_where_it_is() {
 
 #[test]
 fn freeze_that_opens_during_a_move_stops_no_service_and_leaves_none_stopped() {
-    use model::freeze::{FreezeSpec, Window};
+    use model::node::freeze::{FreezeSpec, Window};
     for is_stopped in [false, true] {
         let (mut world, other) = world(311);
         world.admin(ask(Some(other)));
@@ -373,7 +373,7 @@ fn volume_is_not_moved_to_a_node_where_its_cron_could_not_run() {
     job.template.placement.constraints = vec![format!("node.id!={other}").parse().expect("a constraint")];
     let (name, schedule) = ("dump".into(), "1 1 1 1 *".into());
     world.admin(Request::SetCron(
-        model::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
+        model::service::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
     ));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("every run would fail");
     assert!(refused.message.as_str().starts_with("cron dump could not run on node"), "{refused:?}");

@@ -3,20 +3,23 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
-    cluster::{ClusterSettings, Object},
-    container::{Mount, MountSource},
-    cron::CronSpec,
+    access::identity::Identity,
+    cluster::{ClusterSettings, Object, sealed::Clear},
     exec::{Exec, Work},
-    identity::Identity,
-    item::{ItemKind, ItemSpec},
     message,
-    node::{Facts, NodeClass},
+    node::{
+        Facts, NodeClass,
+        session::{AgentMessage, LogOptions},
+    },
     policy::PolicySpec,
     request::{ApiError, ErrorCode, ExecEnd, NodeChange, Request, Response},
-    sealed::Clear,
-    service::{FailoverTo, Slot},
-    session::{AgentMessage, LogOptions},
-    task::TaskState,
+    service::{
+        FailoverTo, Slot,
+        container::{Mount, MountSource},
+        cron::CronSpec,
+        item::{ItemKind, ItemSpec},
+        task::TaskState,
+    },
     volume::{BackupPlan, DataTask, DataWork, Snapshot, Volume, VolumeSpec},
 };
 
@@ -92,7 +95,7 @@ fn backup_is_begun_when_it_is_due_and_the_next_one_at_its_time() {
 
 #[test]
 fn backup_in_a_freeze_has_not_failed_and_is_made_up_for_at_its_end() {
-    use model::freeze::{FreezeSpec, Window};
+    use model::node::freeze::{FreezeSpec, Window};
     let mut world = world(301);
     let from = world.store(ONE).time();
     let windows = vec![Window { from, until: from + 35 * MINUTE }];
@@ -477,9 +480,9 @@ fn snapshots_of_a_removed_volume_are_none_of_the_next_one_of_its_name() {
     world.admin(Request::RemoveService("db".into()));
     world.until("it is gone", |world| world.store(ONE).services().next().is_none());
     let name = format!("volume/{}", volume(&world).spec.name);
-    world.admin(Request::put(Object::Share(model::share::ShareSpec {
+    world.admin(Request::put(Object::Share(model::access::share::ShareSpec {
         name,
-        with: vec![model::share::all_teams()],
+        with: vec![model::access::share::all_teams()],
     })));
     let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
     settings.volume_homes.extend(world.store(ONE).nodes().map(|node| ("data".into(), node.id)));
@@ -533,9 +536,13 @@ fn copy_whose_writer_is_held_back_after_a_restore_is_not_backed_up() {
     crate::backup::bring_back_as(&mut world, &made, false);
     world.run_for(Duration::from_secs(5));
     let message = message!(ReplacedBeforeRestore { volume: "data", service: "db" });
-    let observed =
-        model::task::Observed { state: TaskState::Preparing, attempt: 2, message, ..Default::default() };
-    world.say(node, AgentMessage::Report(vec![model::session::TaskReport { task, observed }]));
+    let observed = model::service::task::Observed {
+        state: TaskState::Preparing,
+        attempt: 2,
+        message,
+        ..Default::default()
+    };
+    world.say(node, AgentMessage::Report(vec![model::node::session::TaskReport { task, observed }]));
     world.run_for(31 * MINUTE);
     assert_eq!(world.volume_backups, [""; 0]);
     assert!(waiting(&mut world).contains("an old copy"), "nobody is told why");

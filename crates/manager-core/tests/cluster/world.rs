@@ -10,17 +10,17 @@ use manager_core::{
     RegistryAnswer, RegistryQuestion,
 };
 use model::{
-    acme::{Challenge, Order, Ordered},
+    access::identity::{Identity, JoinRole, Role},
     audit::Origin,
     cluster::{Authority, ClusterSettings},
     command::Answer,
     id::{ClusterId, MemberId, NodeId, RequestId, ServiceId},
-    identity::{Identity, JoinRole, Role},
+    node::session::{AgentMessage, ManagerMessage},
     request::{ApiError, Consistency, ErrorCode, JoinRequest, Reply, Request, Response},
     service::{Mode, ServiceSpec},
-    session::{AgentMessage, ManagerMessage},
     status::Message,
     time::{Instant, Now, WallTime},
+    traffic::acme::{Challenge, Order, Ordered},
 };
 use seal::Keyring;
 

@@ -1,8 +1,10 @@
-use model::{acme::Challenge, route::RouteTable};
+use model::traffic::{acme::Challenge, route::RouteTable};
 
 use super::*;
-use crate::control::LocalTask;
-use crate::names::{Kind, Reply, resolve};
+use crate::{
+    control::LocalTask,
+    names::{Kind, Reply, resolve},
+};
 
 const NETWORK: NetworkId = NetworkId(5);
 

@@ -3,7 +3,7 @@
 
 use super::{About, MAX_TEXT, cut};
 use crate::{
-    identity::JoinRole,
+    access::identity::JoinRole,
     login::{Proof, user_name},
     reads,
     request::Request,

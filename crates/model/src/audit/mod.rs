@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 pub use chain::{Broken, Digest, Link};
 
 use crate::{
+    access::identity::Identity,
     id::RequestId,
-    identity::Identity,
     request::error::{ApiError, ErrorCode},
     time::ClusterTime,
 };
@@ -236,7 +236,7 @@ pub fn holder(identity: &Identity) -> String {
 pub fn reason(error: &ApiError) -> String {
     if error.problems.is_empty() {
         let mut message = error.message.clone();
-        crate::hidden::hide_output(&mut message);
+        crate::access::hidden::hide_output(&mut message);
         return cut(message.as_str(), MAX_TEXT);
     }
     let paths: Vec<&str> = error.problems.iter().map(|problem| problem.path.as_str()).collect();
@@ -259,8 +259,8 @@ pub fn cut(text: &str, most: usize) -> String {
 mod tests {
     use super::*;
     use crate::{
+        access::identity::Role,
         id::{DeployTokenId, MemberId, NodeId, TaskId, TokenId, UserId},
-        identity::Role,
         message,
         validate::Problem,
     };

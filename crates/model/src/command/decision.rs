@@ -3,13 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cron::CronStep,
     id::{CronId, Generation, NodeId, ServiceId, TaskId, TokenId},
-    job::JobState,
-    service::{Rollout, Slot, TemplateVersion},
+    service::{
+        Rollout, Slot, TemplateVersion,
+        cron::CronStep,
+        job::JobState,
+        storage::FormerHome,
+        task::{Inheritance, PendingReason},
+    },
     status::Message,
-    storage::FormerHome,
-    task::{Inheritance, PendingReason},
     time::ClusterTime,
 };
 
@@ -30,7 +32,7 @@ pub enum Decision {
         template: TemplateVersion,
         /// Where; `None` = pending.
         node: Option<NodeId>,
-        /// See [`Task::devices`](crate::task::Task::devices). Rejected when another task of the node has one of them.
+        /// See [`Task::devices`](crate::service::task::Task::devices). Rejected when another task of the node has one of them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         devices: Vec<String>,
         /// Why it has no node.
@@ -48,7 +50,7 @@ pub enum Decision {
         expected: Generation,
         /// Where.
         node: NodeId,
-        /// See [`Task::devices`](crate::task::Task::devices).
+        /// See [`Task::devices`](crate::service::task::Task::devices).
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         devices: Vec<String>,
     },
@@ -112,7 +114,7 @@ pub enum Decision {
         /// The one active task of the slot that may stay beside it until it is stopped.
         alongside: Option<TaskId>,
     },
-    /// A task that [was to move](crate::task::Task::moves) stays where it is.
+    /// A task that [was to move](crate::service::task::Task::moves) stays where it is.
     CancelMove {
         /// Which.
         id: TaskId,
@@ -157,7 +159,7 @@ pub enum Decision {
         /// Why.
         #[serde(flatten, with = "crate::status::wire::decision")]
         reason: Message,
-        /// See [`ReleaseNote::keeps_secrets`](crate::release::ReleaseNote::keeps_secrets).
+        /// See [`ReleaseNote::keeps_secrets`](crate::service::release::ReleaseNote::keeps_secrets).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         keeps_secrets: bool,
     },

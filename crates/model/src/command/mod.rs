@@ -8,31 +8,35 @@ use std::{net::Ipv4Addr, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{UserChange, UserSpec},
-    acme::Certificate,
-    alert::Told,
+    access::{
+        UserChange, UserSpec,
+        binding::Exchange,
+        dashboard::SessionChange,
+        deployer::{DeployTokenSpec, TokenDigest},
+        identity::{Identity, JoinRole},
+    },
     audit::{Note, Origin},
-    binding::Exchange,
-    cluster::{Authority, ClusterSettings, Object, ObjectKind, Token},
-    cron::CronSpec,
-    dashboard::SessionChange,
-    deployer::{DeployTokenSpec, TokenDigest},
+    cluster::{
+        Authority, ClusterSettings, Object, ObjectKind, Token,
+        alert::Told,
+        sealed::{KeyId, LoginAt, Sealed},
+    },
     id::{
         ClusterId, CronId, DeployTokenId, Generation, MemberId, NetworkId, NodeId, RequestId, ServiceId,
         TaskId, TokenId, UserId,
     },
-    identity::{Identity, JoinRole},
-    item::{ItemKind, ItemSpec, NewVersion},
     login::{LogIn, LoginMethodSpec},
     message,
-    network::NetworkSpec,
-    node::{Facts, Incarnation, NodeSpec},
+    node::{Facts, Incarnation, NodeSpec, session::TaskReport},
     policy::Refusal,
-    sealed::{KeyId, LoginAt, Sealed},
-    service::{ImagePin, ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion},
-    session::TaskReport,
+    service::{
+        ImagePin, ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion,
+        cron::CronSpec,
+        item::{ItemKind, ItemSpec, NewVersion},
+    },
     status::Message,
     time::ClusterTime,
+    traffic::{acme::Certificate, network::NetworkSpec},
     volume::VolumeMove,
 };
 
@@ -191,7 +195,7 @@ pub enum Command {
         /// The node, which may have been removed.
         node: NodeId,
         /// `None`: the copy needs no confirmation.
-        state: Option<crate::volume_copy::CopyState>,
+        state: Option<crate::volume::copy::CopyState>,
     },
     /// Confirms that containers start with whatever a node has of a volume, or with an empty one.
     ConfirmVolume {
@@ -638,7 +642,7 @@ pub enum RestoreStep {
         /// Stops the releases, jobs and cron runs that the lost history may have finished.
         decisions: Vec<Decision>,
     },
-    /// Sets [`credentials_checked`](crate::restore::PendingRestore::credentials_checked).
+    /// Sets [`credentials_checked`](crate::cluster::restore::PendingRestore::credentials_checked).
     CredentialsChecked,
     /// An admin has accepted the restored state.
     Confirmed,

@@ -13,14 +13,12 @@ use serde::Deserialize;
 pub use sentences::translate;
 
 use crate::{
+    access::{binding::BindingSpec, identity::Identity, issuer::IssuerSpec},
     audit::Origin,
-    binding::BindingSpec,
     cluster::{Member, Object, ObjectKind},
     command::{Command, Entry},
-    freeze::FreezeSpec,
     id::{Generation, RequestId},
-    identity::Identity,
-    issuer::IssuerSpec,
+    node::freeze::FreezeSpec,
     policy::PolicySpec,
     registry::RegistrySpec,
     time::ClusterTime,

@@ -14,10 +14,9 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 use crate::{
-    access::{MAX_ROLES, UserRole},
+    access::{MAX_ROLES, UserRole, identity::Identity},
+    cluster::sealed::{KeyId, Sealed},
     id::UserId,
-    identity::Identity,
-    sealed::{KeyId, Sealed},
     text::MAX_USER_NAME,
     time::ClusterTime,
 };

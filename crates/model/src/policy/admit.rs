@@ -17,15 +17,14 @@ use super::{
     places::{clean, clean_place, is_under, protected},
 };
 use crate::{
-    container::MountSource,
-    counted::{GPU, is_device, is_one_of},
-    identity::Identity,
+    access::identity::Identity,
     message,
-    placement::Attribute,
+    node::counted::{GPU, is_device, is_one_of},
     problems::Problem,
     registry::ImageName,
-    security::Security,
-    service::{Mode, ServiceSpec, UpdateOrder},
+    service::{
+        Mode, ServiceSpec, UpdateOrder, container::MountSource, placement::Attribute, security::Security,
+    },
     status::Message,
 };
 

@@ -14,9 +14,11 @@ use super::{
     ports::OwnPorts,
 };
 use crate::{
-    container::{Mount, MountSource},
-    deployer::beyond_image,
-    service::{Mode, ServiceSpec},
+    access::deployer::beyond_image,
+    service::{
+        Mode, ServiceSpec,
+        container::{Mount, MountSource},
+    },
 };
 
 /// Letters of a secret's name that advice proposes.
@@ -154,13 +156,12 @@ impl Judge<'_> {
 mod tests {
     use super::*;
     use crate::{
-        container::Mount,
+        access::identity::Identity,
         id::Generation,
-        identity::Identity,
         policy::{Grants, PolicySpec},
-        route::{HttpPort, IngressPort, PortTls},
-        service::Mode,
+        service::{Mode, container::Mount},
         time::ClusterTime,
+        traffic::route::{HttpPort, IngressPort, PortTls},
     };
 
     fn binding(paths: &[&str]) -> ServiceSpec {

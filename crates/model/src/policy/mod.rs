@@ -1,6 +1,6 @@
 //! Policies: what services may ask for, as admins decide it.
 //!
-//! Without any policy images are free, and power over a node ([`Security`](crate::security::Security), [`places`]) is refused. A
+//! Without any policy images are free, and power over a node ([`Security`](crate::service::security::Security), [`places`]) is refused. A
 //! policy is about some services. What it requires, forbids and caps adds up with all other policies about them; what it grants to them
 //! lifts what is refused by default, and what a policy forbids.
 //!
@@ -15,10 +15,9 @@ use serde::{Deserialize, Serialize};
 pub use crate::text::MAX_ITEM;
 use crate::{
     access::UserRole,
-    declared::Declared,
-    placement::Constraint,
+    cluster::declared::Declared,
     registry::ImageName,
-    service::ServiceSpec,
+    service::{ServiceSpec, placement::Constraint},
     signature::{PublicKey, SignerIdentity},
     text::canonical_host,
 };

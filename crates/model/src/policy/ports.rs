@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use super::admit::Judge;
-use crate::{container::Protocol, route::VIRTUAL_PORT};
+use crate::{service::container::Protocol, traffic::route::VIRTUAL_PORT};
 
 /// Where managers and the meshes of nodes listen unless they are told otherwise.
 const DEFAULTS: [(u16, Owner); 3] =
@@ -80,17 +80,17 @@ impl Judge<'_> {
 mod tests {
     use super::*;
     use crate::{
-        container::PortSpec,
+        access::identity::Identity,
         id::Generation,
-        identity::Identity,
         policy::{
             Grants, Policy, PolicySpec, Selector,
             admit::{Breach, Verb},
-            host::{self, Site},
+            host,
+            host::Site,
         },
-        route::IngressPort,
-        service::ServiceSpec,
+        service::{ServiceSpec, container::PortSpec},
         time::ClusterTime,
+        traffic::route::IngressPort,
     };
 
     fn publishing(ports: &[u16]) -> ServiceSpec {

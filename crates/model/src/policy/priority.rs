@@ -3,7 +3,7 @@
 //! They give the same power as the capability `SYS_NICE`, so the same grant allows them.
 
 use super::{Grants, admit::Judge};
-use crate::container::Ulimit;
+use crate::service::container::Ulimit;
 
 const CAPABILITY: &str = "SYS_NICE";
 /// The lowest nice value that a process may set is 20 minus its limit; see getrlimit(2).

@@ -10,9 +10,8 @@ use super::{
     admit::{Breach, Judge, at_most},
 };
 use crate::{
-    container::ContainerSpec,
-    counted::is_device,
-    service::{Mode, ServiceSpec, UpdateOrder},
+    node::counted::is_device,
+    service::{Mode, ServiceSpec, UpdateOrder, container::ContainerSpec},
     validate::service::spec_bytes,
 };
 
@@ -149,8 +148,8 @@ pub fn judge(
 mod tests {
     use super::*;
     use crate::{
+        access::identity::Identity,
         id::Generation,
-        identity::Identity,
         policy::{PolicySpec, Selector},
         status::ReasonCode,
         time::ClusterTime,

@@ -136,8 +136,8 @@ pub fn why_not(image: &str, signers: &[&Require], found: &[FoundSignature]) -> S
 mod tests {
     use super::*;
     use crate::{
+        access::identity::Identity,
         id::Generation,
-        identity::Identity,
         policy::{PolicySpec, Refusal, Verb, admit, review},
         service::Mode,
         signature::tests::{KEY, OTHER_KEY, PAYLOAD, SIGNATURE},

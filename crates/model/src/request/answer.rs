@@ -7,35 +7,29 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ApiError;
 use crate::{
-    access::{User, Verdict, Whoami},
-    acme::AcmeView,
-    alert::AlertView,
+    access::{
+        User, Verdict, Whoami, binding::Binding, deployer::DeployTokenView, identity::Identity,
+        issuer::IssuerView,
+    },
     audit,
-    backup::BackupView,
-    binding::Binding,
-    cluster::{ClusterSettings, Member, Object, OfKind, Token},
+    cluster::{
+        ClusterSettings, Member, Object, OfKind, Token,
+        alert::AlertView,
+        backup::BackupView,
+        declared::Declared,
+        sealed::{Clear, KeyId},
+    },
     command::Answer,
-    cron::Cron,
-    declared::Declared,
-    deployer::DeployTokenView,
     event::{Event, Revision},
-    freeze::FreezeView,
     id::{ClusterId, MemberId, NodeId, TaskId},
-    identity::Identity,
-    issuer::IssuerView,
-    item::ItemSpec,
     login::{LoginMethodSpec, LoginOffer},
-    network::Network,
-    node::{Node, NodeClass, NodeState},
+    node::{Node, NodeClass, NodeState, freeze::FreezeView},
     policy::{Policy, Refusal},
     registry::LoginKind,
-    route::IngressPort,
-    sealed::{Clear, KeyId},
-    service::{Service, Slot},
+    service::{Service, Slot, cron::Cron, item::ItemSpec, task::Task},
     status::{Message, ObjectRef},
-    task::Task,
     time::ClusterTime,
-    traffic::Traffic,
+    traffic::{Traffic, acme::AcmeView, network::Network, route::IngressPort},
     volume::Volume,
 };
 
@@ -439,10 +433,10 @@ pub enum Response {
         /// The member, for a manager.
         member: Option<MemberId>,
         /// All members.
-        managers: Vec<crate::session::ManagerAddress>,
+        managers: Vec<crate::node::session::ManagerAddress>,
         /// Where the addresses of networks come from, for an agent to compare with its machine's.
         #[serde(default)]
-        pool: Option<crate::network::AddressPool>,
+        pool: Option<crate::traffic::network::AddressPool>,
     },
     /// A list, and whether it may be stale.
     Services(Vec<ServiceRow>),

@@ -17,30 +17,29 @@ pub use error::{ApiError, ErrorCode};
 
 pub use crate::id::Reference;
 use crate::{
-    access::{UserChange, UserSpec, Verb},
-    alert,
-    audit::{self, About},
-    backup::SealTo,
-    binding::ExchangeRequest,
-    cluster::{ClusterSettings, Object, ObjectKind},
+    access::{
+        UserChange, UserSpec, Verb,
+        binding::ExchangeRequest,
+        dashboard::SessionChange,
+        deployer::{DeployTokenSpec, TokenDigest},
+        identity::{Identity, JoinRole},
+    },
+    audit,
+    audit::About,
+    cluster::{ClusterSettings, Object, ObjectKind, alert, backup::SealTo, sealed::Clear},
     command::Rejection,
-    counted::Counts,
-    cron::CronSpec,
-    dashboard::SessionChange,
-    deployer::{DeployTokenSpec, TokenDigest},
     event::Revision,
     exec::{Exec, LOAD},
     id::{Generation, MemberId, RequestId, TokenId},
-    identity::{Identity, JoinRole},
-    item::{ItemKind, ItemSpec},
     login::{LogInRequest, LoginMethodSpec, Password},
-    network::NetworkSpec,
-    node::{Availability, Facts, NodeClass, NodeSpec},
+    node::{Availability, Facts, NodeClass, NodeSpec, counted::Counts, session::LogOptions},
     policy::{Breach, PolicySpec},
-    sealed::Clear,
-    service::{ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion},
-    session::LogOptions,
-    traffic::Span,
+    service::{
+        ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion,
+        cron::CronSpec,
+        item::{ItemKind, ItemSpec},
+    },
+    traffic::{Span, network::NetworkSpec},
     volume::Snapshot,
 };
 
@@ -288,7 +287,7 @@ pub enum Request {
     /// Replicas that other nodes suit better move there, each after its successor is good.
     Rebalance,
     /// Use a join token. The manager that leads verifies the secret; for its core the caller is then a
-    /// [`Joiner`](crate::identity::Identity::Joiner).
+    /// [`Joiner`](crate::access::identity::Identity::Joiner).
     Join(Box<JoinRequest>),
     /// A fresh certificate for the caller's own identity.
     RenewCertificate {
@@ -387,7 +386,7 @@ pub enum Request {
     /// A session for a job of a pipeline, which shows its ID token. The manager that leads verifies it.
     Exchange(Box<ExchangeRequest>),
     /// A fresh certificate for a node whose last one has run out. The manager that leads verifies the proof; for its core the caller is
-    /// then that [`Node`](crate::identity::Identity::Node).
+    /// then that [`Node`](crate::access::identity::Identity::Node).
     Reenrol(Box<ReenrolRequest>),
     /// A login method, in place of the one of its name.
     SetLoginMethod {
@@ -469,7 +468,7 @@ pub enum Request {
         options: LogOptions,
     },
     /// What the containers of tasks use. Answered by one [`Response::LogPlan`] with a source for each node, whose frames hold
-    /// [`Usage`](crate::session::Usage) as JSON.
+    /// [`Usage`](crate::node::session::Usage) as JSON.
     Stats {
         /// Of a service or a task; `None`: of all.
         of: Option<Reference>,

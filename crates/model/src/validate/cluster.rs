@@ -13,23 +13,26 @@ use super::{
     traffic::validate_network,
 };
 use crate::{
-    access::{Label, MAX_LIFE, MAX_ROLES, Scope, UserRole},
+    access::{
+        Label, MAX_LIFE, MAX_ROLES, Scope, UserRole,
+        binding::ExchangeRequest,
+        deployer::{DeployTokenSpec, MAX_DEPLOY_TOKEN_TTL, granted},
+        identity::JoinRole,
+        share::Resource,
+    },
     audit::MAX_TEXT,
-    backup::{MAX_PASSPHRASE, MAX_PUBLIC_KEY, MAX_RECIPIENTS, MIN_PASSPHRASE, SealTo},
-    binding::ExchangeRequest,
-    cluster::{ClusterSettings, ObjectKind},
-    counted::MAX_DEVICES,
-    deployer::{DeployTokenSpec, MAX_DEPLOY_TOKEN_TTL, granted},
+    cluster::{
+        ClusterSettings, ObjectKind,
+        backup::{MAX_PASSPHRASE, MAX_PUBLIC_KEY, MAX_RECIPIENTS, MIN_PASSPHRASE, SealTo},
+    },
     id::Reference,
-    identity::JoinRole,
-    network::AddressPool,
-    node::{Facts, NodeSpec},
+    node::{Facts, NodeSpec, counted::MAX_DEVICES},
     problems::{MAX_FACT, MAX_JOB, Problem, Problems, labels, sentence},
     registry::DefaultRegistry,
     request::{JoinRequest, NodeChange, Request},
     service::ReleaseNote,
-    share::Resource,
     text,
+    traffic::network::AddressPool,
 };
 
 /// How long a join token may live.

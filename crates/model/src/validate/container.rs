@@ -15,12 +15,12 @@ use super::{
     signer::identity,
 };
 use crate::{
+    access::hidden::HIDDEN,
     audit::MAX_TEXT,
-    container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, PullPolicy, Tmpfs},
     exec::{Exec, MAX_UPLOAD, Program, Upload, Work},
-    hidden::HIDDEN,
     policy::places::clean,
     problems::{Problems, labels},
+    service::container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, PullPolicy, Tmpfs},
     signature::{
         ImageSignature, MAX_CERTIFICATE, MAX_ENCODED, MAX_ENTRY, MAX_PAYLOAD, MAX_SIGNATURES,
         MAX_SIGNED_BYTES,

@@ -8,11 +8,14 @@ use webpki::EndEntityCert;
 use x509_parser::{public_key::PublicKey, x509::X509Version};
 
 use crate::{
-    container::ContainerSpec,
-    item::{FileMount, ItemKind, ItemSpec, MAX_VALUE},
+    cluster::sealed::Clear,
     problems::{Problem, Problems, labels},
-    sealed::Clear,
-    template, text,
+    service::{
+        container::ContainerSpec,
+        item::{FileMount, ItemKind, ItemSpec, MAX_VALUE},
+        template,
+    },
+    text,
     time::WallTime,
 };
 

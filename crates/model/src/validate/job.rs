@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use super::service::{at_most, validate_service};
 use crate::{
-    cron::{CronSpec, MAX_CRON_NAME, MAX_KEPT, MAX_LATE, Missed},
-    job::JobPolicy,
     problems::{Problem, Problems, labels},
-    service::{Mode, RestartCondition, RestartPolicy, ServiceSpec},
+    service::{
+        Mode, RestartCondition, RestartPolicy, ServiceSpec,
+        cron::{CronSpec, MAX_CRON_NAME, MAX_KEPT, MAX_LATE, Missed},
+        job::JobPolicy,
+    },
     text::dns_label,
     time::ClusterTime,
 };

@@ -1,9 +1,11 @@
 //! What is allowed and will hurt one night. A warning names the night.
 
 use crate::{
-    container::{ContainerSpec, MountSource, Tmpfs},
     problems::{Problem, Problems},
-    service::{ServiceSpec, UpdateOrder},
+    service::{
+        ServiceSpec, UpdateOrder,
+        container::{ContainerSpec, MountSource, Tmpfs},
+    },
     text::{TEMPLATES, quote, split_tag},
 };
 

@@ -2,8 +2,8 @@
 
 use crate::{
     id::NodeId,
-    placement::{Attribute, Constraint, Placement},
     problems::Problems,
+    service::placement::{Attribute, Constraint, Placement},
     text::{label_key, quote},
 };
 

@@ -8,11 +8,12 @@ use super::{
 };
 use crate::{
     access::{MAX_ROLES, UserRole},
-    declared::{Declaration, Unit},
+    cluster::declared::{Declaration, Unit},
     policy::{BindGrant, Grants, MAX_IDENTITIES, MAX_ITEMS, MAX_KEYS, PolicySpec, Selector},
     problems::{Problem, Problems, labels},
     signature::SignerIdentity,
-    text::{self, MAX_ITEM},
+    text,
+    text::MAX_ITEM,
 };
 
 /// All texts of one policy together: it lies in the cluster's own object, which every manager hashes when it changes.

@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use super::{container::words, service::at_most};
 use crate::{
-    container::ContainerSpec,
-    probe::{Check, Diagnosis, DiagnosisBy, HttpCheck, Probe, Probes, pattern, ranges},
     problems::Problems,
-    service::{RestartCondition, RestartPolicy},
-    text::{self, quote},
+    service::{
+        RestartCondition, RestartPolicy,
+        container::ContainerSpec,
+        probe::{Check, Diagnosis, DiagnosisBy, HttpCheck, Probe, Probes, pattern, ranges},
+    },
+    text,
+    text::quote,
 };
 
 /// Probes are cheap, not free: nobody needs an answer ten times a second.

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    container::{LogPolicy, Resources, Ulimit, log_name},
-    counted::{Counts, GPU, is_device},
+    node::counted::{Counts, GPU, is_device},
     problems::Problems,
-    text::{self, object_name, quote},
+    service::container::{LogPolicy, Resources, Ulimit, log_name},
+    text,
+    text::{object_name, quote},
 };
 
 /// The engine's own least memory limit.

@@ -3,11 +3,14 @@
 use std::net::IpAddr;
 
 use crate::{
-    container::MountSource,
-    hidden::HIDDEN,
+    access::hidden::HIDDEN,
     problems::Problems,
-    runtime::{HOST_GATEWAY, LogDriver, Runtime},
-    text::{self, quote},
+    service::{
+        container::MountSource,
+        runtime::{HOST_GATEWAY, LogDriver, Runtime},
+    },
+    text,
+    text::quote,
 };
 
 /// The C library asks no more.

@@ -1,11 +1,13 @@
 //! Power over a node: whether it means anything. Whether it may be had is for a policy to say.
 
 use crate::{
-    container::ContainerSpec,
     policy::places::{clean, is_under},
-    probe::Check,
     problems::Problems,
-    security::{CAPABILITIES, Device, Security, capability_name},
+    service::{
+        container::ContainerSpec,
+        probe::Check,
+        security::{CAPABILITIES, Device, Security, capability_name},
+    },
     text,
 };
 

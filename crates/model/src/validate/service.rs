@@ -13,15 +13,14 @@ use super::{
     traffic::{ports, ports_bytes},
 };
 use crate::{
-    external::address_of,
-    hook::Hook,
     id::Reference,
     problems::{Problem, Problems, labels},
     service::{
         CanaryPolicy, Failover, FailoverTo, MAX_HISTORY, Mode, RestartPolicy, ServiceSpec, Share,
-        UpdatePolicy,
+        UpdatePolicy, hook::Hook,
     },
     text::{address, object_name, quote},
+    traffic::external::address_of,
     volume::MAX_HOOK,
 };
 

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use super::service::at_most;
 use crate::{
-    acme::{AUTO, MAX_HOST},
-    container::{PortSpec, Protocol},
-    network::NetworkSpec,
     problems::{Problem, Problems, labels},
-    route::{HttpPort, IngressPort, MAX_ANSWER, PortTls, VIRTUAL_PORT},
+    service::container::{PortSpec, Protocol},
     text,
+    traffic::{
+        acme::{AUTO, MAX_HOST},
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort, MAX_ANSWER, PortTls, VIRTUAL_PORT},
+    },
 };
 
 /// Published ports of one service, counting each host and path.

@@ -1,35 +1,38 @@
 //! The dialling side: settings, one connection, and a gRPC channel that dials again by itself.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
-use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    fmt, io,
+    net::SocketAddr,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use arc_swap::ArcSwap;
 use hyper_util::rt::TokioIo;
-use model::identity::MANAGER_SERVER_NAME;
-use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
+use model::access::identity::MANAGER_SERVER_NAME;
+use rustls::{
+    ClientConfig, ConfigBuilder, WantsVerifier,
+    client::{Resumption, WebPkiServerVerifier},
+    sign::CertifiedKey,
+};
 use rustls_pki_types::{CertificateDer, ServerName};
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    task::JoinSet,
+    time::timeout,
+};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{Channel, Endpoint};
 
-use super::late_clock::verify_despite_late_clock;
-use super::names::Names;
-use super::pinned::pinned;
-use super::verifier::verifier;
-use super::{ALPN, CertReloader, TlsError, provider, roots_of, tune};
+use super::{
+    ALPN, CertReloader, TlsError, late_clock::verify_despite_late_clock, names::Names, pinned::pinned,
+    provider, roots_of, tune, verifier::verifier,
+};
 
 /// For the address, TCP and TLS together. Two lost SYNs (1 s and 2 s) are survived; a machine that is gone is given up
 /// soon enough for the next manager to be tried.

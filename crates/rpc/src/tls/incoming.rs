@@ -4,28 +4,32 @@
 //! are bounded in number and in time, and each belongs to the [`Incoming`] that accepted it: when that is dropped, so
 //! are they.
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-use tokio::time::{Sleep, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpListener, TcpStream},
+    sync::mpsc,
+    task::JoinSet,
+    time::{Sleep, sleep, timeout},
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_stream::Stream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-use super::connections::Listed;
-use super::{Connections, HANDSHAKE_TIMEOUT, ServerTls, TlsError, tune};
-use crate::admission::{Admission, Place};
-use crate::auth_backoff::AuthBackoff;
-use crate::identity::{Peer, PeerCertificate};
+use super::{Connections, HANDSHAKE_TIMEOUT, ServerTls, TlsError, connections::Listed, tune};
+use crate::{
+    admission::{Admission, Place},
+    auth_backoff::AuthBackoff,
+    identity::{Peer, PeerCertificate},
+};
 
 /// Connections that are being opened, and those without a certificate: machines that join, pipelines. Each costs up to 50 KiB. After a
 /// power cut thousands of agents come back at once: what finds no place waits in the kernel's backlog.
@@ -339,9 +343,11 @@ fn cut_off() -> io::Error {
 mod tests {
     use std::time::SystemTime;
 
-    use model::id::{ClusterId, MemberId};
-    use model::identity::{CertName, Identity};
-    use model::time::WallTime;
+    use model::{
+        access::identity::{CertName, Identity},
+        id::{ClusterId, MemberId},
+        time::WallTime,
+    };
     use pki::{ClusterCa, KeyAndCsr};
 
     use super::*;

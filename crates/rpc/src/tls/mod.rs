@@ -12,7 +12,7 @@
 //! an authority that was replaced to the next one. Both go with every certificate that is presented, so that whoever knows only an
 //! earlier authority finds the way. A bundle is exchanged with `trust` while connections run.
 //!
-//! Clients verify the one name [`MANAGER_SERVER_NAME`](model::identity::MANAGER_SERVER_NAME) whatever address they dialled. There is no plaintext mode.
+//! Clients verify the one name [`MANAGER_SERVER_NAME`](model::access::identity::MANAGER_SERVER_NAME) whatever address they dialled. There is no plaintext mode.
 //!
 //! Reading order: `credentials` (what we present), `server` and `incoming` (accept), `client` and `names` (dial), `pinned` (the
 //! joiner's first contact), `node` (nodes among themselves), `verifier`, `late_clock`, `error` and
@@ -43,17 +43,15 @@ pub use incoming::{Incoming, TlsConnection};
 pub use node::NodeTls;
 pub use server::ServerTls;
 
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{io, sync::Arc, time::Duration};
 
-use rustls::RootCertStore;
-use rustls::crypto::{CryptoProvider, ring::kx_group};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+use rustls::{
+    RootCertStore,
+    crypto::{CryptoProvider, ring::kx_group},
+};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
 use tokio::net::TcpStream;
-use x509_parser::certificate::X509Certificate;
-use x509_parser::prelude::FromDer;
+use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 /// What our own programs speak: HTTP/2 and nothing else.
 const ALPN: &[u8] = b"h2";

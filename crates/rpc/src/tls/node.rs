@@ -8,8 +8,8 @@ use std::{fmt, sync::Arc};
 
 use arc_swap::ArcSwap;
 use model::{
+    access::identity::{CertName, Identity},
     id::{ClusterId, NodeId},
-    identity::{CertName, Identity},
 };
 use rustls::{
     RootCertStore, ServerConfig,

@@ -1,24 +1,31 @@
 //! A cluster's certificates, a server that tells each caller who it is, and clients. Everything the tests share.
 
-use std::convert::Infallible;
-use std::future::Future;
-use std::net::SocketAddr;
-use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime};
+use std::{
+    convert::Infallible,
+    future::Future,
+    net::SocketAddr,
+    task::{Context, Poll},
+    time::{Duration, SystemTime},
+};
 
 use http::{Request, Response};
-use model::id::{ClusterId, MemberId, NodeId};
-use model::identity::{CertName, Identity};
-use model::time::WallTime;
+use model::{
+    access::identity::{CertName, Identity},
+    id::{ClusterId, MemberId, NodeId},
+    time::WallTime,
+};
 use pki::{ClusterCa, KeyAndCsr};
-use rpc::auth_backoff::AuthBackoff;
-use rpc::identity::Peer;
-use rpc::tls::{CertReloader, ClientTls, Connections, Credentials, Incoming, ServerTls, channel};
-use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
-use tonic::body::Body;
-use tonic::server::NamedService;
-use tonic::transport::{Channel, Server};
+use rpc::{
+    auth_backoff::AuthBackoff,
+    identity::Peer,
+    tls::{CertReloader, ClientTls, Connections, Credentials, Incoming, ServerTls, channel},
+};
+use tokio::{net::TcpListener, task::JoinHandle};
+use tonic::{
+    body::Body,
+    server::NamedService,
+    transport::{Channel, Server},
+};
 use tower::{Service, ServiceExt};
 
 pub const HOUR: Duration = Duration::from_secs(3600);

@@ -1,14 +1,13 @@
 //! Floods by who has no certificate: what they cost is bounded, and who has one does not notice.
 
-use std::io::ErrorKind;
-use std::net::Ipv4Addr;
-use std::time::Duration;
+use std::{io::ErrorKind, net::Ipv4Addr, time::Duration};
 
-use model::id::NodeId;
-use model::identity::Identity;
+use model::{access::identity::Identity, id::NodeId};
 use rpc::tls::ClientTls;
-use tokio::io::AsyncReadExt;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::{
+    io::AsyncReadExt,
+    net::{TcpSocket, TcpStream},
+};
 
 use crate::cluster::{Cluster, RunningServer, ask, within};
 

@@ -1,17 +1,25 @@
 //! Everything that is refused, on which side, and in which words.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use model::id::{ClusterId, NodeId};
-use model::identity::Identity;
+use model::{
+    access::identity::Identity,
+    id::{ClusterId, NodeId},
+};
 use rpc::tls::{CertReloader, ClientTls, Credentials, Refusal, Standing, TlsError};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::cluster::{Cluster, HOUR, RunningServer, after_now, ask, before_now, now, within};
-use crate::session::stock_server;
+use crate::{
+    cluster::{Cluster, HOUR, RunningServer, after_now, ask, before_now, now, within},
+    session::stock_server,
+};
 
 /// Why a call over a channel failed, as a daemon would find out.
 async fn refusal(server: &RunningServer, tls: ClientTls) -> TlsError {
@@ -201,7 +209,7 @@ async fn the_wrong_fingerprint_is_refused() {
 async fn an_impostor_with_a_copy_of_our_authoritys_certificate_is_refused() {
     let (ours, impostor) = (Cluster::new(1), Cluster::new(1));
     let request = pki::KeyAndCsr::generate().expect("a request");
-    let name = model::identity::CertName {
+    let name = model::access::identity::CertName {
         cluster: impostor.ca.cluster(),
         identity: Identity::Manager(model::id::MemberId(1)),
     };

@@ -1,7 +1,9 @@
 //! Another authority: whoever knows only the former one finds the way, and after the end nobody comes in by that.
 
-use model::id::{MemberId, NodeId};
-use model::identity::Identity;
+use model::{
+    access::identity::Identity,
+    id::{MemberId, NodeId},
+};
 use rpc::tls::{CertReloader, ClientTls, Credentials, Refusal, TlsError};
 
 use crate::cluster::{Cluster, ask, now, within};

@@ -1,18 +1,15 @@
 //! Who is at the other end, and that no session outlives its certificate.
 
-use std::future::poll_fn;
-use std::pin::pin;
-use std::sync::Arc;
+use std::{future::poll_fn, pin::pin, sync::Arc};
 
-use model::id::NodeId;
-use model::identity::Identity;
+use model::{access::identity::Identity, id::NodeId};
 use rpc::tls::{CertReloader, ClientTls, ServerTls};
-use rustls::client::Resumption;
-use rustls::{ClientConfig, HandshakeKind, RootCertStore, ServerConfig};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use rustls::{ClientConfig, HandshakeKind, RootCertStore, ServerConfig, client::Resumption};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::codegen::Body as _;
 
@@ -204,7 +201,7 @@ pub fn stock_server(
     versions: &[&'static rustls::SupportedProtocolVersion],
 ) -> ServerConfig {
     let request = pki::KeyAndCsr::generate().expect("a request");
-    let name = model::identity::CertName {
+    let name = model::access::identity::CertName {
         cluster: cluster.ca.cluster(),
         identity: Identity::Manager(model::id::MemberId(1)),
     };

@@ -3,8 +3,10 @@
 
 use model::{
     node::{Availability, NodeState},
-    service::{ImagePin, Service, Slot, UpdateOrder},
-    task::{DesiredState, Task},
+    service::{
+        ImagePin, Service, Slot, UpdateOrder,
+        task::{DesiredState, Task},
+    },
 };
 use store::Store;
 

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{
     id::{ServiceId, TaskId},
-    service::UpdateOrder,
-    task::Task,
+    service::{UpdateOrder, task::Task},
 };
 use store::Store;
 

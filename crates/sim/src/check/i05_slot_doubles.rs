@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use model::{
     id::{ServiceId, TaskId},
     node::NodeState,
-    service::Slot,
-    task::Task,
+    service::{Slot, task::Task},
 };
 
 use crate::{

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{
     id::TaskId,
-    session::{Fence, ManagerMessage},
+    node::session::{Fence, ManagerMessage},
 };
 
 use crate::world::World;

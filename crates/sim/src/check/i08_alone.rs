@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use model::{
     id::TaskId,
-    service::RestartCondition,
-    task::{DesiredState, TaskState},
+    service::{
+        RestartCondition,
+        task::{DesiredState, TaskState},
+    },
 };
 
 use crate::{

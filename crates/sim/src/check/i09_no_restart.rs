@@ -9,8 +9,10 @@ use agent_core::{
 };
 use model::{
     node::{Availability, NodeState},
-    service::{Rollout, RolloutState, Service, Slot},
-    task::{DesiredState, Health, Task, TaskState},
+    service::{
+        Rollout, RolloutState, Service, Slot,
+        task::{DesiredState, Health, Task, TaskState},
+    },
 };
 use store::Store;
 
@@ -203,7 +205,7 @@ fn has_reason(task: &Task, state: &Store) -> bool {
     // Of two in one slot, one goes.
     let doubled = state.tasks_of_slot(task.service, task.slot).filter(|task| task.is_active()).count() > 1;
     // A job that is over stops; a slot that completed runs nowhere else.
-    let over = service.job.as_ref().is_some_and(model::job::JobStatus::is_over);
+    let over = service.job.as_ref().is_some_and(model::service::job::JobStatus::is_over);
     let mut slot = state.tasks_of_slot(task.service, task.slot);
     let done = service.job.is_some() && slot.any(|task| task.observed.state == TaskState::Completed);
     // One that is not ready any more is replaced within a world's time when nobody serves, or when a newer one does.

@@ -6,8 +6,10 @@ use std::{collections::BTreeMap, time::Duration};
 use model::{
     id::{NodeId, ServiceId},
     node::{Availability, NodeSpec},
-    service::{Slot, TaskTemplate, TemplateVersion},
-    task::{DesiredState, Task},
+    service::{
+        Slot, TaskTemplate, TemplateVersion,
+        task::{DesiredState, Task},
+    },
 };
 use store::Store;
 

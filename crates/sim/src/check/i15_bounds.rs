@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use model::{
     id::ServiceId,
-    service::{Slot, TemplateVersion},
-    task::{MAX_ATTEMPTS_KEPT, TaskState},
+    service::{
+        Slot, TemplateVersion,
+        task::{MAX_ATTEMPTS_KEPT, TaskState},
+    },
 };
 use store::Store;
 

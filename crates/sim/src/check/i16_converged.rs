@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use model::{
     id::TaskId,
     node::{Availability, NodeState},
-    service::{Mode, Promotion, Rollout, RolloutState, Service, Slot},
-    task::{DesiredState, Task, TaskState},
+    service::{
+        Mode, Promotion, Rollout, RolloutState, Service, Slot,
+        task::{DesiredState, Task, TaskState},
+    },
 };
 use store::Store;
 

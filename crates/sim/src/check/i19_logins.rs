@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    access::User,
+    access::{User, identity::Identity},
     audit::{Record, Verdict},
     id::{RequestId, UserId},
-    identity::Identity,
     time::ClusterTime,
 };
 use store::Store;

@@ -1,6 +1,6 @@
 //! I19 and I20: a node that was removed is not welcome, and a node is told of its own tasks only.
 
-use model::session::ManagerMessage;
+use model::node::session::ManagerMessage;
 
 use crate::world::World;
 

@@ -7,10 +7,10 @@ use agent_core::{
 };
 use memchr::memmem::Finder;
 use model::{
+    cluster::sealed::Clear,
     id::TaskId,
-    item::{ItemKind, TaskFile},
-    sealed::Clear,
-    session::{FileAnswer, ManagerMessage},
+    node::session::{FileAnswer, ManagerMessage},
+    service::item::{ItemKind, TaskFile},
 };
 use seal::{Of, Place};
 use store::Store;

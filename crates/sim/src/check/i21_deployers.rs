@@ -5,10 +5,11 @@
 //! does is found where answers arrive (`pipelines`).
 
 use model::{
-    deployer::{DeployToken, beyond_image_on_return},
-    identity::Identity,
-    release::Release,
-    service::Service,
+    access::{
+        deployer::{DeployToken, beyond_image_on_return},
+        identity::Identity,
+    },
+    service::{Service, release::Release},
 };
 use store::Store;
 

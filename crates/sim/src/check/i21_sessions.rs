@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 
 use model::{
+    access::{deployer::TokenDigest, identity::Identity},
     audit::{Record, Verdict},
     command::Answer,
-    deployer::TokenDigest,
     id::{DeployTokenId, RequestId},
-    identity::Identity,
     request::{ApiError, Reply, Request, Response},
     time::ClusterTime,
 };

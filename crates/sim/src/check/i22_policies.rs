@@ -4,7 +4,7 @@
 //! asking the code that judges.
 
 use model::{
-    identity::Identity,
+    access::identity::Identity,
     policy::Policy,
     service::{Mode, Service},
 };

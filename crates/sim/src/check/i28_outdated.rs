@@ -5,8 +5,10 @@
 use model::{
     id::NodeId,
     node::{Availability, NodeState},
-    service::Slot,
-    task::{DesiredState, Task},
+    service::{
+        Slot,
+        task::{DesiredState, Task},
+    },
 };
 use store::Store;
 

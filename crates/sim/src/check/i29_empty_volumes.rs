@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{id::ServiceId, service::Slot, volume_copy::CopyState};
+use model::{id::ServiceId, service::Slot, volume::copy::CopyState};
 use store::Store;
 
 use crate::{

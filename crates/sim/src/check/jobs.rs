@@ -4,12 +4,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
-    cron::{Cron, CronRun, Overlap, RunState},
     id::{CronId, ServiceId, TaskId},
-    job::{JobState, JobStatus, OnLost},
-    service::{Mode, Service, Slot},
+    service::{
+        Mode, Service, Slot,
+        cron::{Cron, CronRun, Overlap, RunState},
+        job::{JobState, JobStatus, OnLost},
+        task::TaskState,
+    },
     status::ReasonCode,
-    task::TaskState,
     time::ClusterTime,
 };
 use store::Store;

@@ -2,11 +2,12 @@
 //! and nothing but the canaries runs a release that waits for them, nothing in a freeze one that does not say why.
 
 use model::{
-    freeze::Freeze,
     id::NodeId,
-    node::Availability,
-    service::{FailureAction, Mode, Promotion, ReleaseResult, RolloutState, Service, Share, Slot},
-    task::{Task, TaskState},
+    node::{Availability, freeze::Freeze},
+    service::{
+        FailureAction, Mode, Promotion, ReleaseResult, RolloutState, Service, Share, Slot,
+        task::{Task, TaskState},
+    },
     time::ClusterTime,
 };
 use store::Store;

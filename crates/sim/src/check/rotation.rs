@@ -13,7 +13,7 @@ use agent_core::engine::EngineCall;
 use control::routes;
 use model::{
     id::TaskId,
-    task::{Health, Task},
+    service::task::{Health, Task},
 };
 
 use crate::{

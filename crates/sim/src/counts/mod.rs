@@ -11,8 +11,8 @@ use manager_core::{Event, SpaceState};
 use model::{
     cluster::ClusterSettings,
     id::TaskId,
+    node::session::{AgentMessage, TaskReport},
     request::Request,
-    session::{AgentMessage, TaskReport},
 };
 
 use site::{Site, running, spec};
@@ -104,11 +104,11 @@ fn report(site: &Site, task: TaskId) -> Event {
     let node = site.manager().store().task(task).and_then(|task| task.node).expect("it runs somewhere");
     let mut observed = running(task, 2);
     observed.restarts = 1;
-    observed.attempts = vec![model::task::Attempt {
+    observed.attempts = vec![model::service::task::Attempt {
         number: 1,
         container: running(task, 1).container,
         ran: Duration::from_secs(60),
-        exit: model::task::Exit { code: 1, ..Default::default() },
+        exit: model::service::task::Exit { code: 1, ..Default::default() },
     }];
     let message = AgentMessage::Report(vec![TaskReport { task, observed }]);
     Event::AgentMessage { connection: node.0, message }

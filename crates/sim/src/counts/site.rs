@@ -11,15 +11,19 @@ use std::{
 
 use manager_core::{Action, Bootstrap, Config, Event, Knobs, Manager};
 use model::{
+    access::identity::{Identity, JoinRole},
     cluster::{Authority, ClusterSettings},
     command::Answer,
     id::{ClusterId, MemberId, RequestId, TaskId, TokenId},
-    identity::{Identity, JoinRole},
-    node::{Facts, NodeSpec},
+    node::{
+        Facts, NodeSpec,
+        session::{AgentMessage, AssignmentSet, ManagerMessage, PROTOCOL, TaskReport, set_hash},
+    },
     request::{Consistency, JoinRequest, Request, Response},
-    service::{ImagePin, Mode, ServiceSpec},
-    session::{AgentMessage, AssignmentSet, ManagerMessage, PROTOCOL, TaskReport, set_hash},
-    task::{Health, Observed, TaskState},
+    service::{
+        ImagePin, Mode, ServiceSpec,
+        task::{Health, Observed, TaskState},
+    },
     time::{Instant, Now, WallTime},
 };
 use store::Store;

@@ -1,6 +1,6 @@
 //! What the applications in the containers do: their command says it, as `["behaviour", "milliseconds"]`.
 
-use model::{container::ContainerSpec, task::Health};
+use model::service::{container::ContainerSpec, task::Health};
 
 use crate::{
     queue::{MS, Time},

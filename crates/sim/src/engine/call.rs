@@ -3,7 +3,10 @@
 use std::net::Ipv4Addr;
 
 use agent_core::engine::{Change, ContainerRequest, EngineCall, EngineError, EngineErrorKind, OpOutcome};
-use model::{service::ImagePin, task::Health, volume_copy::missing_message};
+use model::{
+    service::{ImagePin, task::Health},
+    volume::copy::missing_message,
+};
 
 use super::{
     Container, Engine, Plan, Power, Status,

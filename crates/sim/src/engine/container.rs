@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, sync::Arc};
 
 use agent_core::{engine::ContainerRequest, labels::Labels};
-use model::{
+use model::service::{
     container::{ContainerSpec, Healthcheck, PortSpec},
     storage::Storage,
     task::{Exit, Health},

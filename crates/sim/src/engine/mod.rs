@@ -21,8 +21,8 @@ use agent_core::{
 };
 use model::{
     id::{ClusterId, NodeId},
+    service::task::{BoundPort, Exit, Health},
     status::Message,
-    task::{BoundPort, Exit, Health},
 };
 
 use crate::{queue::Time, rng::SimRng};
@@ -223,7 +223,7 @@ impl Container {
                 ContainerStatus::Ended { exit: exit.clone(), ran: std::time::Duration::from_nanos(*ran) }
             }
         };
-        let bound = |port: &model::container::PortSpec| BoundPort {
+        let bound = |port: &model::service::container::PortSpec| BoundPort {
             target: port.target,
             published: port.published,
             protocol: port.protocol,

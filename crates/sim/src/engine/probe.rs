@@ -1,7 +1,7 @@
 //! What a container answers when its node's agent asks: the truth, a little late, and now and then nothing.
 
 use agent_core::probes::ProbeRequest;
-use model::{
+use model::service::{
     probe::{Check, Diagnosis, DiagnosisBy, Probe, Probes},
     task::Health,
 };

@@ -1,9 +1,8 @@
 //! Another authority in place of the present one, and the end of what earlier ones have issued.
 
 use model::{
-    cluster::{Authority, Cluster, Former, MAX_FORMER},
+    cluster::{Authority, Cluster, Former, MAX_FORMER, sealed::Sealed},
     command::{Answer, Rejection},
-    sealed::Sealed,
 };
 
 use model::message;

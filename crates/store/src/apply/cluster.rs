@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::{Authority, Cluster, ClusterSettings, Member, Token},
+    access::identity::JoinRole,
+    cluster::{
+        Authority, Cluster, ClusterSettings, Member, Token,
+        sealed::{DataKeys, KeyId, KeyRecord, LoginAt, Sealed},
+    },
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{ClusterId, MemberId, NodeId, TokenId},
-    identity::JoinRole,
     registry::SealedLogin,
-    sealed::{DataKeys, KeyId, KeyRecord, LoginAt, Sealed},
-    task::Task,
+    service::task::Task,
     time::ClusterTime,
 };
 

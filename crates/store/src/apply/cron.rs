@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use model::{
     command::{Answer, Rejection},
-    cron::{Cron, CronRun, CronSpec, CronStep, MAX_BESIDE, MAX_CRONS, MAX_RUNS, Overlap, RunState},
     id::{CronId, Generation, ServiceId},
-    job::{CronRunRef, JobState, JobStatus},
     message,
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        cron::{Cron, CronRun, CronSpec, CronStep, MAX_BESIDE, MAX_CRONS, MAX_RUNS, Overlap, RunState},
+        job::{CronRunRef, JobState, JobStatus},
+    },
     status::Message,
     time::ClusterTime,
 };

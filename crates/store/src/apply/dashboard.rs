@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use model::{
-    command::{Answer, Rejection},
-    dashboard::{
-        DashboardSession, LOGIN_TOKEN_TTL, MAX_PER_IDENTITY, MAX_SESSIONS, SESSION_TTL, SessionChange,
+    access::{
+        dashboard::{
+            DashboardSession, LOGIN_TOKEN_TTL, MAX_PER_IDENTITY, MAX_SESSIONS, SESSION_TTL, SessionChange,
+        },
+        deployer::TokenDigest,
+        identity::Identity,
     },
-    deployer::TokenDigest,
-    identity::Identity,
+    command::{Answer, Rejection},
     message,
     time::ClusterTime,
 };

@@ -8,9 +8,11 @@ use model::{
     event::ObjectChange,
     id::{Generation, NodeId, ServiceId, TaskId, TokenId},
     node::{Availability, NodeState},
-    service::{Mode, Rollout, Service, Slot, UpdateOrder},
-    storage::{FormerHome, MAX_FORMER_HOMES},
-    task::{DesiredState, Observed, PendingReason, Task, TaskState},
+    service::{
+        Mode, Rollout, Service, Slot, UpdateOrder,
+        storage::{FormerHome, MAX_FORMER_HOMES},
+        task::{DesiredState, Observed, PendingReason, Task, TaskState},
+    },
 };
 
 use model::{message, status::Message};

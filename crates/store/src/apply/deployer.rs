@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use model::{
+    access::{
+        deployer::{DeployToken, DeployTokenSpec, MAX_DEPLOY_TOKENS, TokenDigest},
+        identity::Identity,
+    },
     command::{Answer, Rejection},
-    deployer::{DeployToken, DeployTokenSpec, MAX_DEPLOY_TOKENS, TokenDigest},
     id::DeployTokenId,
-    identity::Identity,
     message,
     time::ClusterTime,
 };

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
     command::Answer,
-    external::{External, address_of},
+    traffic::external::{External, address_of},
 };
 
 use crate::{requests::Outcome, write::Writer};

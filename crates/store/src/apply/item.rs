@@ -6,18 +6,22 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    cluster::Cluster,
+    access::share::Resource,
+    cluster::{
+        Cluster,
+        sealed::{DataKeys, KeyId, KeyRecord, Sealed},
+    },
     command::{Answer, Rejection},
-    container::ContainerSpec,
-    cron::{Cron, CronSpec},
     event::{EventKind, ObjectChange},
-    item::{Item, ItemKind, ItemSpec, ItemVersion, MAX_ALL_VALUES, MAX_ITEMS, MAX_VERSIONS, NewVersion},
     message,
-    route::IngressPort,
-    sealed::{DataKeys, KeyId, KeyRecord, Sealed},
-    service::{ReleaseNote, RolloutState, Service, ServiceSpec},
-    share::Resource,
+    service::{
+        ReleaseNote, RolloutState, Service, ServiceSpec,
+        container::ContainerSpec,
+        cron::{Cron, CronSpec},
+        item::{Item, ItemKind, ItemSpec, ItemVersion, MAX_ALL_VALUES, MAX_ITEMS, MAX_VERSIONS, NewVersion},
+    },
     status::Message,
+    traffic::route::IngressPort,
 };
 
 use super::release::left_behind;

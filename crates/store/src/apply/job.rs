@@ -5,11 +5,13 @@
 
 use model::{
     id::{Generation, ServiceId, TaskId},
-    job::{JobState, JobStatus},
     message,
-    service::{Mode, Service, Slot},
+    service::{
+        Mode, Service, Slot,
+        job::{JobState, JobStatus},
+        task::TaskState,
+    },
     status::Message,
-    task::TaskState,
 };
 use planted::Bug;
 

@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use model::{
     access::{MAX_USERS, User, UserOrigin, UserSpec},
-    cluster::Cluster,
+    cluster::{
+        Cluster,
+        sealed::{KeyId, LoginAt, Sealed},
+    },
     command::{Answer, Rejection},
     id::UserId,
     login::{LogIn, LoginMethod, LoginMethodSpec, MAX_METHODS},
     message,
-    sealed::{KeyId, LoginAt, Sealed},
     time::ClusterTime,
 };
 use planted::Bug;

@@ -28,9 +28,9 @@ mod user;
 mod volume_copy;
 
 use model::{
+    cluster::sealed::LoginAt,
     command::{Answer, Command, Entry, Rejection},
     id::{Generation, RequestId},
-    sealed::LoginAt,
 };
 
 use model::message;

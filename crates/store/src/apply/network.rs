@@ -3,13 +3,13 @@
 use std::{net::Ipv4Addr, sync::Arc};
 
 use model::{
+    access::share::{Resource, ResourceKind},
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{NetworkId, ServiceId},
     message,
-    network::{Network, NetworkSpec},
     service::{Service, ServiceSpec},
-    share::{Resource, ResourceKind},
+    traffic::network::{Network, NetworkSpec},
 };
 
 use crate::{requests::Outcome, resolve::missing, write::Writer};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use model::{
+    access::identity::JoinRole,
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{Generation, NodeId, TaskId, TokenId},
-    identity::JoinRole,
     message,
     node::{Availability, Facts, Incarnation, Node, NodeSpec, NodeState},
-    route::MAX_NODE_NUMBER,
+    service::task::{Observed, Task, TaskState},
     status::Message,
-    task::{Observed, Task, TaskState},
+    traffic::route::MAX_NODE_NUMBER,
 };
 
 use super::expect_generation;

@@ -7,11 +7,12 @@ use model::{
     command::Answer,
     id::NodeId,
     message,
-    node::Incarnation,
-    session::TaskReport,
+    node::{Incarnation, session::TaskReport},
+    service::{
+        storage::Storage,
+        task::{Attempt, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, STEADY_RUN, Task, TaskState},
+    },
     status::Message,
-    storage::Storage,
-    task::{Attempt, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, STEADY_RUN, Task, TaskState},
 };
 
 use crate::{intern::Texts, requests::Outcome, write::Writer};

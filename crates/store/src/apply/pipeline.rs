@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use model::{
-    binding::{Exchange, MAX_SESSIONS, Session},
+    access::{
+        binding::{Exchange, MAX_SESSIONS, Session},
+        deployer::DeployToken,
+    },
     command::{Answer, Rejection},
-    deployer::DeployToken,
     message,
 };
 use planted::Bug;

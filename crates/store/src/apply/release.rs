@@ -13,9 +13,9 @@ use model::{
     service::{
         Canary, ImagePin, MAX_HISTORY, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState,
         RolloutStep, Service, ServiceSpec, TemplateVersion,
+        task::{Fault, Task},
     },
     status::Message,
-    task::{Fault, Task},
 };
 
 use super::service::{note_former_ports, with_ports};

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::{Cluster, UNKNOWN_HOME},
+    cluster::{Cluster, UNKNOWN_HOME, restore::PendingRestore},
     command::{Answer, Rejection, RestoreStep},
     message,
-    restore::PendingRestore,
     time::ClusterTime,
     volume::MoveStep,
 };

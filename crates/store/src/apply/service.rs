@@ -9,17 +9,21 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    access::Scope,
+    access::{
+        Scope,
+        share::{Resource, ResourceKind},
+    },
     cluster::FormerOwner,
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{Generation, ServiceId},
-    job::{CronRunRef, JobStatus},
     message,
-    route::IngressPort,
-    service::{ImagePin, Mode, ReleaseNote, RolloutState, Service, ServiceSpec, TemplateVersion},
-    share::{Resource, ResourceKind},
+    service::{
+        ImagePin, Mode, ReleaseNote, RolloutState, Service, ServiceSpec, TemplateVersion,
+        job::{CronRunRef, JobStatus},
+    },
     status::Message,
+    traffic::route::IngressPort,
 };
 
 use super::{

@@ -7,7 +7,7 @@ use model::{
     command::Answer,
     id::NodeId,
     service::Mode,
-    volume_copy::CopyState,
+    volume::copy::CopyState,
 };
 
 use crate::{requests::Outcome, write::Writer};

@@ -11,10 +11,10 @@ pub(crate) mod chain;
 mod subject;
 
 use model::{
+    access::identity::Identity,
     audit::{About, Digest, Link, Note, Origin, Record, Verdict, holder},
     command::{Command, Entry, Rejection},
     id::RequestId,
-    identity::Identity,
     time::ClusterTime,
 };
 

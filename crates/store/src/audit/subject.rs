@@ -5,8 +5,7 @@ use model::{
     cluster::ObjectKind,
     command::Command,
     id::{CronId, MemberId, NetworkId, NodeId, ServiceId, TokenId, UserId},
-    item::ItemKind,
-    service::ReleaseNote,
+    service::{ReleaseNote, item::ItemKind},
 };
 use serde::Serialize;
 

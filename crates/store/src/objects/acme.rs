@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     access::Verb,
-    acme::{Acme, AcmeSpec, AcmeView, Certificate, MAX_AUTHORITIES},
     cluster::Cluster,
     command::{Answer, Rejection},
-    item::{ItemKind, ItemSpec, NewVersion},
     message,
     request::Response,
+    service::item::{ItemKind, ItemSpec, NewVersion},
+    traffic::acme::{Acme, AcmeSpec, AcmeView, Certificate, MAX_AUTHORITIES},
 };
 
 use super::{Access, Rules};

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use model::{
     access::Verb,
-    alert::{Alert, AlertSpec, AlertView, Delivery, MAX_ALERTS, MAX_TOLD, Told},
-    cluster::{Cluster, ObjectKind},
+    cluster::{
+        Cluster, ObjectKind,
+        alert::{Alert, AlertSpec, AlertView, Delivery, MAX_ALERTS, MAX_TOLD, Told},
+    },
     command::{Answer, Rejection},
     request::Response,
 };

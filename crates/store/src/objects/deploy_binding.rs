@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use model::{
-    access::Verb,
-    binding::{Binding, BindingSpec, MAX_BINDINGS},
+    access::{
+        Verb,
+        binding::{Binding, BindingSpec, MAX_BINDINGS},
+        deployer::DeployToken,
+    },
     cluster::{Cluster, OfKind},
     command::Rejection,
-    deployer::DeployToken,
     id::Generation,
     request::Response,
 };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{
     cluster::Cluster,
-    freeze::{Freeze, FreezeSpec, FreezeView, MAX_FREEZES},
+    node::freeze::{Freeze, FreezeSpec, FreezeView, MAX_FREEZES},
     request::Response,
     time::ClusterTime,
 };
@@ -57,8 +57,8 @@ mod tests {
     use model::{
         cluster::{Object, ObjectKind},
         command::Command,
-        freeze::Window,
         id::NodeId,
+        node::freeze::Window,
         time::ClusterTime,
     };
 

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use model::{
-    access::Verb,
+    access::{
+        Verb,
+        issuer::{Issuer, IssuerSpec, MAX_ISSUERS},
+    },
     cluster::Cluster,
     command::Rejection,
-    issuer::{Issuer, IssuerSpec, MAX_ISSUERS},
     message,
     request::Response,
 };

@@ -16,15 +16,16 @@ mod volume;
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use model::{
-    access::Verb,
+    access::{Verb, share::Resource},
     audit::Digest,
-    cluster::{Cluster, Object, ObjectKind, OfKind},
+    cluster::{
+        Cluster, Object, ObjectKind, OfKind,
+        declared::{Declaration, Declared},
+    },
     command::{Answer, Rejection},
-    declared::{Declaration, Declared},
     id::Generation,
     message,
     request::Response,
-    share::Resource,
     time::ClusterTime,
 };
 use serde::Serialize;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use model::{
+    access::share::{MAX_SHARES, Resource, Share, ShareSpec, all_teams},
     cluster::Cluster,
     request::Response,
-    share::{MAX_SHARES, Resource, Share, ShareSpec, all_teams},
 };
 
 use super::{Access, Rules, as_declared};

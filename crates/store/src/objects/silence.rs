@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use model::{
     access::Verb,
-    cluster::Cluster,
+    cluster::{
+        Cluster,
+        silence::{MAX_SILENCES, Silence, SilenceSpec},
+    },
     request::Response,
-    silence::{MAX_SILENCES, Silence, SilenceSpec},
     time::ClusterTime,
 };
 

@@ -7,7 +7,10 @@ use std::{
 };
 
 use model::{
-    access::Scope,
+    access::{
+        Scope,
+        share::{Resource, ResourceKind},
+    },
     cluster::{Cluster, ObjectKind, UNKNOWN_HOME},
     command::{Answer, Rejection},
     event::ObjectChange,
@@ -15,9 +18,10 @@ use model::{
     message,
     node::NodeState,
     request::Response,
-    service::{Mode, Service, Slot},
-    share::{Resource, ResourceKind},
-    task::{DesiredState, Task},
+    service::{
+        Mode, Service, Slot,
+        task::{DesiredState, Task},
+    },
     volume::{DataNote, DumpLoad, MAX_VOLUMES, MoveStep, Volume, VolumeFailover, VolumeMove, VolumeSpec},
 };
 
@@ -333,7 +337,7 @@ impl Writer<'_> {
 
 impl Writer<'_> {
     /// A copy of a volume may have the files of a newer release as well: what is
-    /// [unconfirmed](model::task::Unconfirmed) since a restore does not start at its new home
+    /// [unconfirmed](model::service::task::Unconfirmed) since a restore does not start at its new home
     /// either.
     fn move_unconfirmed(&mut self, volume: &str, home: NodeId) {
         let users = self.store.services().filter(|it| it.spec.template.container.has_volume(volume));
@@ -539,8 +543,10 @@ mod tests {
     use model::{
         cluster::{ClusterSettings, Object},
         command::Command,
-        container::{Mount, MountSource},
-        service::ServiceSpec,
+        service::{
+            ServiceSpec,
+            container::{Mount, MountSource},
+        },
         volume::BackupPlan,
     };
 

@@ -2,11 +2,11 @@
 
 use crate::common::{SERVICE, World, encode, load, spec};
 use model::{
+    access::identity::{Identity, Role},
     audit::{About, Link, Note, Origin, Record, Verdict},
     cluster::Object,
     command::{Command, Entry},
     id::{ClusterId, NodeId, RequestId},
-    identity::{Identity, Role},
     registry::{Login, RegistrySpec, Secret},
 };
 use store::{MAX_AUDIT_BYTES, Store};

@@ -2,15 +2,17 @@
 
 use crate::common::{SERVICE, TOKEN, World, bootstrap, encode, facts, load, observed, spec, token};
 use model::{
-    cluster::ClusterSettings,
+    access::identity::{Identity, JoinRole, Role},
+    cluster::{
+        ClusterSettings,
+        sealed::{KeyId, Sealed},
+    },
     command::{Answer, Command, Decision, Entry, Rejection},
     event::{EventKind, Revision},
     id::{MemberId, NodeId, RequestId, TaskId, TokenId},
-    identity::{Identity, JoinRole, Role},
     message,
     node::{Incarnation, NodeState},
-    sealed::{KeyId, Sealed},
-    task::TaskState,
+    service::task::TaskState,
     time::ClusterTime,
 };
 use store::{MAX_EVENTS, MAX_REQUESTS, Store};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use crate::common::{SERVICE, STEP, World, encode, load, spec};
 use model::{
+    access::{
+        deployer::{DeployTokenSpec, DeployVerb, MAX_DEPLOY_TOKENS, TokenDigest},
+        identity::Identity,
+    },
     command::{Answer, Command, Entry, Rejection},
-    deployer::{DeployTokenSpec, DeployVerb, MAX_DEPLOY_TOKENS, TokenDigest},
     id::{DeployTokenId, Generation, RequestId, ServiceId},
-    identity::Identity,
     node::NodeSpec,
     service::{ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion},
     time::ClusterTime,

@@ -4,14 +4,18 @@ use std::time::Duration;
 
 use crate::common::{SERVICE, World, encode, load, spec};
 use model::{
-    cluster::Object,
+    cluster::{
+        Object,
+        sealed::{Clear, KeyId, LoginAt, Sealed},
+    },
     command::{Answer, Command, Decision, Rejection},
     id::MemberId,
-    item::{FileMount, ItemKind, ItemSpec, NewVersion},
     login::{Directory, LoginMethodSpec, People, Provider, Search},
     registry::{LoginKind, RegistrySpec, SealedLogin},
-    sealed::{Clear, KeyId, LoginAt, Sealed},
-    service::{Rollout, RolloutState, RolloutStep, ServiceSpec},
+    service::{
+        Rollout, RolloutState, RolloutStep, ServiceSpec,
+        item::{FileMount, ItemKind, ItemSpec, NewVersion},
+    },
     time::ClusterTime,
 };
 

@@ -5,13 +5,15 @@ use std::{sync::Arc, time::Duration};
 use crate::common::{SERVICE, World, encode, load, observed, spec};
 use model::{
     command::{Command, Decision, Rejection},
-    cron::{Cron, CronSpec, CronStep, MAX_RUNS, Overlap, RunState},
     id::{CronId, ServiceId},
-    job::{JobPolicy, JobState},
     message,
-    service::{RestartPolicy, ServiceSpec},
+    service::{
+        RestartPolicy, ServiceSpec,
+        cron::{Cron, CronSpec, CronStep, MAX_RUNS, Overlap, RunState},
+        job::{JobPolicy, JobState},
+        task::TaskState,
+    },
     status::{Message, ReasonCode},
-    task::TaskState,
     time::ClusterTime,
 };
 

@@ -5,11 +5,15 @@ use std::net::Ipv4Addr;
 use crate::common::World;
 use model::{
     command::{Command, Rejection},
-    container::{Mount, MountSource},
     id::{NetworkId, NodeId, ServiceId},
-    network::NetworkSpec,
-    route::{HttpPort, IngressPort},
-    service::ServiceSpec,
+    service::{
+        ServiceSpec,
+        container::{Mount, MountSource},
+    },
+    traffic::{
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort},
+    },
 };
 
 fn network(id: u64, name: &str) -> Command {

@@ -2,13 +2,15 @@
 
 use crate::common::{SERVICE, STEP, World, encode, load, spec};
 use model::{
-    binding::{BindingSpec, Exchange, MAX_SESSIONS},
+    access::{
+        binding::{BindingSpec, Exchange, MAX_SESSIONS},
+        deployer::{DeployVerb, TokenDigest},
+        identity::Identity,
+        issuer::IssuerSpec,
+    },
     cluster::{Object, ObjectKind},
     command::{Answer, Command, Rejection},
-    deployer::{DeployVerb, TokenDigest},
     id::{DeployTokenId, Generation, RequestId},
-    identity::Identity,
-    issuer::IssuerSpec,
     service::ReleaseNote,
     time::ClusterTime,
 };

@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use crate::common::{SERVICE, World, encode, load, spec};
 use model::{
+    access::identity::Identity,
     cluster::{Object, ObjectKind},
     command::{Command, Decision, Rejection},
-    container::{Mount, MountSource},
-    cron::{CronSpec, CronStep, RunState},
     id::{CronId, Generation, ServiceId},
-    identity::Identity,
-    job::JobPolicy,
     message,
     policy::{PolicySpec, Refusal},
-    service::{Mode, ReleaseNote, RolloutState, ServiceSpec, TemplateVersion},
+    service::{
+        Mode, ReleaseNote, RolloutState, ServiceSpec, TemplateVersion,
+        container::{Mount, MountSource},
+        cron::{CronSpec, CronStep, RunState},
+        job::JobPolicy,
+    },
     status::{Message, SubjectKind},
     time::ClusterTime,
 };
@@ -140,7 +142,8 @@ fn a_rollback_after_one_by_the_managers_tells_of_the_migration_that_it_passes() 
     world.update(spec("web", "web:3", 0));
     let mut service = world.service().clone();
     for done in service.releases[..2].iter_mut().map(Arc::make_mut) {
-        (done.result, done.hook_waits, done.unprepared) = (model::release::ReleaseResult::Done, false, false);
+        (done.result, done.hook_waits, done.unprepared) =
+            (model::service::release::ReleaseResult::Done, false, false);
     }
     // As after a release that failed and went back by itself.
     Arc::make_mut(&mut service.releases[2]).returns_to = Some(TemplateVersion(2));

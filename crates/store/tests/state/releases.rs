@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::common::{SERVICE, World, spec};
 use model::{
+    access::identity::{Identity, Role},
     command::{Command, Decision, Entry, Rejection},
     id::RequestId,
-    identity::{Identity, Role},
     service::{
         CanaryPolicy, ImagePin, ReleaseNote, ReleaseResult, RolloutState, RolloutStep, Service, ServiceSpec,
         TemplateVersion,

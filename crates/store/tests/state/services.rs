@@ -7,8 +7,7 @@ use model::{
     command::{Answer, Command, Decision, Rejection},
     id::{Generation, ServiceId},
     message,
-    service::{ImagePin, Mode, RolloutState, TemplateVersion},
-    task::TaskState,
+    service::{ImagePin, Mode, RolloutState, TemplateVersion, task::TaskState},
 };
 
 const V1: TemplateVersion = TemplateVersion(1);

@@ -6,8 +6,10 @@ use model::{
     id::{NodeId, TaskId},
     message,
     node::{Availability, Incarnation, NodeSpec},
-    service::{Mode, Slot, TemplateVersion, UpdateOrder},
-    task::{Attempt, DesiredState, Health, MAX_ATTEMPTS_KEPT, Observed, PendingReason, TaskState},
+    service::{
+        Mode, Slot, TemplateVersion, UpdateOrder,
+        task::{Attempt, DesiredState, Health, MAX_ATTEMPTS_KEPT, Observed, PendingReason, TaskState},
+    },
 };
 
 fn world() -> World {

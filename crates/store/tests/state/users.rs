@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use crate::common::{World, load, spec};
 use model::{
-    access::{MAX_USERS, UserChange, UserRole, UserSpec},
+    access::{MAX_USERS, UserChange, UserRole, UserSpec, identity::Identity},
     command::{Answer, Command, Entry, Rejection},
     id::{ServiceId, UserId},
-    identity::Identity,
     login::{LogIn, LoginMethodSpec, Provider, RoleRule},
     status::ReasonCode,
 };

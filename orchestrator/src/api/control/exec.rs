@@ -312,8 +312,8 @@ mod tests {
 
     use manager_core::Event;
     use model::{
+        access::identity::Identity,
         id::{MemberId, TaskId},
-        identity::Identity,
         request::ExecPlace,
         validate::validate_request,
     };

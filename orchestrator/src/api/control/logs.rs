@@ -8,8 +8,8 @@ use std::{
 
 use futures_util::stream::FuturesUnordered;
 use model::{
+    node::session::LogFrame,
     request::{ApiError, Consistency, LogSource, Reply, Response as ApiResponse},
-    session::LogFrame,
 };
 use proto::{
     codec::Message as _,

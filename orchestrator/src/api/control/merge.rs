@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use model::session::{LogFrame, LogOrigin};
+use model::node::session::{LogFrame, LogOrigin};
 
 /// Bytes of a line's time.
 const STAMP: usize = 30;

@@ -18,14 +18,12 @@ pub mod writers;
 use std::collections::BTreeMap;
 
 use model::{
-    container::ContainerSpec,
-    item::MAX_VERSIONS,
-    network::Network,
-    placement::Constraint,
     registry::is_named,
     request::ApiError,
-    route::IngressPort,
-    service::{ServiceSpec, Share, UpdateOrder},
+    service::{
+        ServiceSpec, Share, UpdateOrder, container::ContainerSpec, item::MAX_VERSIONS, placement::Constraint,
+    },
+    traffic::{network::Network, route::IngressPort},
 };
 use serde_json::Value;
 

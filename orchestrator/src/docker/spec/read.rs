@@ -8,18 +8,18 @@ use std::{
 
 use declaration::swarm::{self, Role};
 use model::{
-    container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Tmpfs, Ulimit},
-    counted::generic,
-    item::{FileMode, FileMount},
-    job::JobPolicy,
-    placement::{Constraint, Placement},
-    route::IngressPort,
-    runtime::{LogDriver, Runtime},
-    security::{Security, capability_name},
+    node::counted::generic,
     service::{
         FailureAction, Mode, RestartCondition, RestartPolicy, ServiceSpec, Share, TaskTemplate, UpdateOrder,
         UpdatePolicy,
+        container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Tmpfs, Ulimit},
+        item::{FileMode, FileMount},
+        job::JobPolicy,
+        placement::{Constraint, Placement},
+        runtime::{LogDriver, Runtime},
+        security::{Security, capability_name},
     },
+    traffic::route::IngressPort,
 };
 use serde_json::Value;
 

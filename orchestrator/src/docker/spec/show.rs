@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use model::{
-    container::{ContainerSpec, Mount, MountSource, PortSpec, Protocol, Tmpfs},
-    item::{FileMount, ItemKind},
-    route::IngressPort,
-    security::Security,
     service::{
         FailureAction, Mode, RestartCondition, ServiceSpec, Share, TaskTemplate, UpdateOrder, UpdatePolicy,
+        container::{ContainerSpec, Mount, MountSource, PortSpec, Protocol, Tmpfs},
+        item::{FileMount, ItemKind},
+        security::Security,
     },
+    traffic::route::IngressPort,
 };
 use serde_json::{Value, json};
 
@@ -181,7 +181,7 @@ fn container(container: &ContainerSpec) -> Value {
     if !runtime.groups.is_empty() {
         shown["Groups"] = json!(runtime.groups);
     }
-    let limit = |limit: &model::container::Ulimit| json!({ "Name": limit.name, "Soft": limit.soft, "Hard": limit.hard });
+    let limit = |limit: &model::service::container::Ulimit| json!({ "Name": limit.name, "Soft": limit.soft, "Hard": limit.hard });
     shown["Ulimits"] = container.ulimits.iter().map(limit).collect();
     if let Some(check) = &container.healthcheck {
         let mut fields = json!({

@@ -4,9 +4,9 @@
 use model::{
     registry::is_named,
     request::ApiError,
-    route::IngressPort,
     service::{FailureAction, ImagePin, ServiceSpec},
     stack::DIGEST,
+    traffic::route::IngressPort,
 };
 use serde_json::Value;
 

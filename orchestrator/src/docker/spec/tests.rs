@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use model::{
-    container::{Mount, MountSource},
     id::{Generation, NetworkId},
-    item::FileMount,
-    network::NetworkSpec,
-    probe::Probes,
-    route::{HttpPort, IngressPort},
-    service::{CanaryPolicy, Mode, TaskTemplate, UpdatePolicy},
+    service::{
+        CanaryPolicy, Mode, TaskTemplate, UpdatePolicy,
+        container::{Mount, MountSource},
+        item::FileMount,
+        probe::Probes,
+    },
     time::ClusterTime,
+    traffic::{
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort},
+    },
 };
 use serde_json::json;
 
@@ -449,7 +453,7 @@ fn scaling_changes_nothing_else_whatever_failures_are_allowed() {
 
 #[test]
 fn a_change_leaves_what_docker_shows_in_part_or_in_another_order() {
-    use model::container::{PortSpec, Protocol, Tmpfs};
+    use model::service::container::{PortSpec, Protocol, Tmpfs};
     let (mut present, known) = (ours(), known());
     present.update = UpdatePolicy::default();
     present.template.restart.max_delay = Duration::from_secs(600);

@@ -4,10 +4,12 @@
 //! shows several writers, and has one writer otherwise. A label of the service shares all its volumes.
 
 use model::{
-    container::{Mount, MountSource},
     message,
     request::ApiError,
-    service::{Mode, ServiceSpec},
+    service::{
+        Mode, ServiceSpec,
+        container::{Mount, MountSource},
+    },
     stack::NAMESPACE,
     status::Message,
 };

@@ -3,17 +3,23 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use model::identity::JoinRole;
-use model::request::{JoinRequest, Request, Response};
+use model::{
+    access::identity::JoinRole,
+    request::{JoinRequest, Request, Response},
+};
 use pki::JoinToken;
 use rpc::tls::ClientTls;
 
 use super::joins::{request, token};
-use crate::client::{Client, block_on};
-use crate::trust::answer::{Answer, Verdict};
-use crate::trust::node::facts;
-use crate::trust::site::{CALL, Site};
-use crate::trust::tally::Tally;
+use crate::{
+    client::{Client, block_on},
+    trust::{
+        answer::{Answer, Verdict},
+        node::facts,
+        site::{CALL, Site},
+        tally::Tally,
+    },
+};
 
 pub fn run(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
     let before = members(site)?;

@@ -3,15 +3,21 @@
 use anyhow::Result;
 use bytes::Bytes;
 use manager_core::matrix::{secret, service};
-use model::request::Request;
-use model::sealed::Clear;
-use model::service::{Mode, ServiceSpec};
+use model::{
+    cluster::sealed::Clear,
+    request::Request,
+    service::{Mode, ServiceSpec},
+};
 use proto::codec;
 
-use crate::client::{Client, block_on, message};
-use crate::trust::answer::Answer;
-use crate::trust::site::{CALL, Site};
-use crate::trust::tally::Tally;
+use crate::{
+    client::{Client, block_on, message},
+    trust::{
+        answer::Answer,
+        site::{CALL, Site},
+        tally::Tally,
+    },
+};
 
 const MIB: usize = 1 << 20;
 

@@ -1,26 +1,35 @@
 //! Certificates that prove nothing, prove somebody else, or are shown in the wrong way.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
-use model::id::{DeployTokenId, MemberId};
-use model::identity::{Identity, Role};
-use model::request::Request;
+use model::{
+    access::identity::{Identity, Role},
+    id::{DeployTokenId, MemberId},
+    request::Request,
+};
 use proto::codec;
 use rpc::tls::channel;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVersion,
+    pki_types::{CertificateDer, ServerName, pem::PemObject},
+};
 
-use crate::client::{block_on, message};
-use crate::trust::answer::{Answer, Verdict};
-use crate::trust::cast::CertifiedKey;
-use crate::trust::matrix::call;
-use crate::trust::site::{CALL, Site};
-use crate::trust::tally::Tally;
+use crate::{
+    client::{block_on, message},
+    trust::{
+        answer::{Answer, Verdict},
+        cast::CertifiedKey,
+        matrix::call,
+        site::{CALL, Site},
+        tally::Tally,
+    },
+};
 
 pub fn run(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
     strangers(site, tally)?;

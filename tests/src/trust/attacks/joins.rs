@@ -3,20 +3,26 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use model::id::TokenId;
-use model::identity::JoinRole;
-use model::node::NodeSpec;
-use model::request::{JoinRequest, Request, Response};
-use model::time::WallTime;
+use model::{
+    access::identity::JoinRole,
+    id::TokenId,
+    node::NodeSpec,
+    request::{JoinRequest, Request, Response},
+    time::WallTime,
+};
 use pki::{ClusterCa, JoinToken, KeyAndCsr};
 use rpc::tls::ClientTls;
 
-use crate::client::{Client, block_on};
-use crate::cluster::PATIENCE;
-use crate::trust::answer::Answer;
-use crate::trust::node::facts;
-use crate::trust::site::{CALL, Site};
-use crate::trust::tally::Tally;
+use crate::{
+    client::{Client, block_on},
+    cluster::PATIENCE,
+    trust::{
+        answer::Answer,
+        node::facts,
+        site::{CALL, Site},
+        tally::Tally,
+    },
+};
 
 pub fn run(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
     let nodes = || -> Result<usize> {

@@ -6,10 +6,12 @@ use anyhow::{Context, Result, ensure};
 use model::{
     id::TaskId,
     message,
-    node::Facts,
+    node::{
+        Facts,
+        session::{AgentMessage, LogFrame, LogOptions, ManagerMessage, TaskReport},
+    },
     request::{Request, Response, TaskFilter},
-    session::{AgentMessage, LogFrame, LogOptions, ManagerMessage, TaskReport},
-    task::{Exit, TaskState},
+    service::task::{Exit, TaskState},
 };
 use proto::{
     codec,

@@ -2,21 +2,27 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use manager_core::matrix::{Kind, row};
-use model::audit::{Record, Verdict};
-use model::binding::ExchangeRequest;
-use model::cluster::Object;
-use model::command::Answer as Done;
-use model::registry::Secret;
-use model::request::{Reply, Request, Response};
+use model::{
+    access::binding::ExchangeRequest,
+    audit::{Record, Verdict},
+    cluster::Object,
+    command::Answer as Done,
+    registry::Secret,
+    request::{Reply, Request, Response},
+};
 use pki::{DeploySecret, DeployToken};
 
-use crate::client::block_on;
-use crate::issuer::{AUDIENCE, Issuer};
-use crate::trust::answer::Answer;
-use crate::trust::canaries;
-use crate::trust::site::{CALL, REPOSITORY, Site};
-use crate::trust::tally::Tally;
-use crate::wrong_tokens::{Wrong, claiming, not_ours, other_jobs, oversized};
+use crate::{
+    client::block_on,
+    issuer::{AUDIENCE, Issuer},
+    trust::{
+        answer::Answer,
+        canaries,
+        site::{CALL, REPOSITORY, Site},
+        tally::Tally,
+    },
+    wrong_tokens::{Wrong, claiming, not_ours, other_jobs, oversized},
+};
 
 /// What the binding is for.
 const SERVICE: &str = "ispyb";

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
 use manager_core::matrix::{IMAGE, cron};
-use model::container::{Mount, MountSource};
-use model::request::{Request, Response};
-use model::service::ServiceSpec;
+use model::{
+    request::{Request, Response},
+    service::{
+        ServiceSpec,
+        container::{Mount, MountSource},
+    },
+};
 
-use crate::trust::answer::Answer;
-use crate::trust::site::Site;
-use crate::trust::tally::Tally;
+use crate::trust::{answer::Answer, site::Site, tally::Tally};
 
 /// Flags of `service create` that take a grant.
 pub const POWERS: [(&str, &[&str]); 8] = [

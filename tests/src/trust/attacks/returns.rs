@@ -1,16 +1,22 @@
 //! Certificates that are shown to get another one: by nodes that were removed, and by who is none.
 
 use anyhow::{Context, Result, bail};
-use model::identity::{CertName, Identity};
-use model::request::{ReenrolRequest, Reply, Request, Response};
-use model::time::WallTime;
+use model::{
+    access::identity::{CertName, Identity},
+    request::{ReenrolRequest, Reply, Request, Response},
+    time::WallTime,
+};
 use pki::{ClusterCa, KeyAndCsr, PrivateKey};
 
-use crate::client::block_on;
-use crate::trust::answer::Answer;
-use crate::trust::cast::CertifiedKey;
-use crate::trust::site::{CALL, Site};
-use crate::trust::tally::Tally;
+use crate::{
+    client::block_on,
+    trust::{
+        answer::Answer,
+        cast::CertifiedKey,
+        site::{CALL, Site},
+        tally::Tally,
+    },
+};
 
 pub fn run(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
     let cast = &site.cast;

@@ -4,10 +4,11 @@ use anyhow::{Context, Result};
 use model::request::Request;
 
 use super::joins;
-use crate::cluster::PATIENCE;
-use crate::trust::site::Site;
-use crate::trust::tally::Tally;
-use crate::wait;
+use crate::{
+    cluster::PATIENCE,
+    trust::{site::Site, tally::Tally},
+    wait,
+};
 
 /// Puts another authority in place, and tries what the former one has issued.
 ///
@@ -18,7 +19,7 @@ pub fn run(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
     let change = Request::ScaleServices(vec![("ispyb".into(), 7)]);
     let deploy_token = site.deploy_token("former", &[])?;
     let join_token =
-        joins::token(site, model::identity::JoinRole::Agent, 1, std::time::Duration::from_secs(60))?;
+        joins::token(site, model::access::identity::JoinRole::Agent, 1, std::time::Duration::from_secs(60))?;
     site.done(&["authority", "rotate", "--detach"])?;
     wait::until("managers with other certificates", PATIENCE, || {
         let shown = site.say(&["authority", "show"]);

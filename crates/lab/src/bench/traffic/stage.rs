@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use mesh::control::{LocalTask, MeshConfig};
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    route::{Endpoint, HttpPort, IngressPort, PortTls, RouteTable, ServiceRoute},
+    traffic::route::{Endpoint, HttpPort, IngressPort, PortTls, RouteTable, ServiceRoute},
 };
 use tests::{
     binaries::Binaries,

@@ -1,22 +1,31 @@
 //! A database without a secondary, with the commands of docs/volumes.md: backups and moves.
 
-use std::fs;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::{
+    fs,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
 use model::{
-    repository::{RootSecret, variable},
-    sealed::Clear,
+    cluster::sealed::Clear,
+    volume::repository::{RootSecret, variable},
 };
 use serde_json::Value;
-use tests::cluster::{Node, ctl::Ctl};
-use tests::command::run;
-use tests::small_disk::SmallDisk;
+use tests::{
+    cluster::{Node, ctl::Ctl},
+    command::run,
+    small_disk::SmallDisk,
+};
 
-use super::super::events::{Figure, timed};
-use super::super::writer::{Writer, longest_pause};
-use super::{Database, RECOVERY, Stage, acknowledged, host, pair::Fault};
+use super::{
+    super::{
+        events::{Figure, timed},
+        writer::{Writer, longest_pause},
+    },
+    Database, RECOVERY, Stage, acknowledged, host,
+    pair::Fault,
+};
 
 /// The page that an administrator follows.
 const PAGE: &str = include_str!("../../../../../docs/volumes.md");

@@ -3,27 +3,29 @@
 
 mod acts;
 
-use std::collections::BTreeSet;
-use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
 use anyhow::Result;
 use clap::Args;
-use model::item::ItemKind;
-use model::request::Request;
-use model::sealed::Clear;
-use tests::cluster::daemon::Daemon;
-use tests::cluster::{Cluster, Node, PATIENCE, Plan};
-use tests::hosts::Host;
-use tests::hosts::switch::Direction;
-use tests::image::MIMIC_1;
-use tests::load::{Load, Plan as Clients};
-use tests::small_disk::SmallDisk;
-use tests::wait;
-use tests::workload::OwnClient;
+use model::{cluster::sealed::Clear, request::Request, service::item::ItemKind};
+use tests::{
+    cluster::{Cluster, Node, PATIENCE, Plan, daemon::Daemon},
+    hosts::{Host, switch::Direction},
+    image::MIMIC_1,
+    load::{Load, Plan as Clients},
+    small_disk::SmallDisk,
+    wait,
+    workload::OwnClient,
+};
 
-use super::events::{Choice, Cost, Event, Figure, play};
-use super::writer::{self, Writer};
+use super::{
+    events::{Choice, Cost, Event, Figure, play},
+    writer::{self, Writer},
+};
 
 const MANAGERS: usize = 3;
 const NODES: usize = 3;

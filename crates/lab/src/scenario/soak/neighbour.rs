@@ -11,12 +11,12 @@ use std::{
 use ::tests::{cluster::Cluster, image::MIMIC_1, wait};
 use anyhow::Result;
 use model::{
-    container::ContainerSpec,
     event::{Event, EventKind},
-    placement::Placement,
     request::Request,
-    service::{Mode, ServiceSpec, Slot, TaskTemplate},
-    task::TaskState,
+    service::{
+        Mode, ServiceSpec, Slot, TaskTemplate, container::ContainerSpec, placement::Placement,
+        task::TaskState,
+    },
 };
 
 use crate::{

@@ -1,7 +1,7 @@
 //! Names and labels that the cluster itself derives from another team's, or groups by.
 
 use model::{
-    container::{Mount, MountSource},
+    service::container::{Mount, MountSource},
     stack::NAMESPACE,
 };
 

@@ -6,15 +6,19 @@
 use std::sync::Arc;
 
 use model::{
-    container::{ContainerSpec, Healthcheck, Mount, MountSource},
-    cron::CronSpec,
-    hidden::HIDDEN,
-    hook::Hook,
-    item::FileMount,
-    job::JobPolicy,
-    network::NetworkSpec,
-    route::{HttpPort, IngressPort, PortTls},
-    service::{Failover, Release, Rollout, Service, ServiceSpec, TaskTemplate, UpdatePolicy},
+    access::hidden::HIDDEN,
+    service::{
+        Failover, Release, Rollout, Service, ServiceSpec, TaskTemplate, UpdatePolicy,
+        container::{ContainerSpec, Healthcheck, Mount, MountSource},
+        cron::CronSpec,
+        hook::Hook,
+        item::FileMount,
+        job::JobPolicy,
+    },
+    traffic::{
+        network::NetworkSpec,
+        route::{HttpPort, IngressPort, PortTls},
+    },
     volume::{BackupPlan, VolumeSpec},
 };
 

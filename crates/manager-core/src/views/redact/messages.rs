@@ -6,15 +6,19 @@
 use std::{mem::take, sync::Arc};
 
 use model::{
+    access::{
+        hidden::{HIDDEN, hide_output},
+        share::ResourceKind,
+    },
     event::{Event, EventKind, ObjectChange, ServiceChange},
-    hidden::{HIDDEN, hide_output},
     message,
     node::{Availability, Node},
     request::{PolicyVerdict, Waiting},
-    service::Service,
-    share::ResourceKind,
+    service::{
+        Service,
+        task::{Observed, Task},
+    },
     status::{Message, SubjectKind},
-    task::{Observed, Task},
 };
 
 use super::Redactor;

@@ -10,11 +10,13 @@ mod messages;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    access::Scope,
-    identity::Identity,
+    access::{
+        Scope,
+        identity::Identity,
+        share::{Resource, ResourceKind},
+    },
     request::{ItemView, NodeView, Response},
     service::Service,
-    share::{Resource, ResourceKind},
     stack,
 };
 

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use model::{
+    access::identity::{Identity, JoinRole},
     cluster::{Authority, ClusterSettings, Token},
     command::{Command, Decision, Entry, Rejection},
     id::{ClusterId, Generation, NodeId, RequestId, ServiceId, TaskId, TokenId},
-    identity::{Identity, JoinRole},
     message,
-    node::{Facts, Incarnation, NodeSpec},
-    service::{Mode, ServiceSpec, Slot, TemplateVersion},
-    session::TaskReport,
-    task::{Inheritance, Observed, Task, TaskState},
+    node::{Facts, Incarnation, NodeSpec, session::TaskReport},
+    service::{
+        Mode, ServiceSpec, Slot, TemplateVersion,
+        task::{Inheritance, Observed, Task, TaskState},
+    },
     time::ClusterTime,
 };
 

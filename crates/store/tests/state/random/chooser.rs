@@ -4,31 +4,35 @@ use std::{sync::Arc, time::Duration};
 
 use crate::common::{bootstrap, facts, spec, token};
 use model::{
-    access::{UserChange, UserRole, UserSpec},
+    access::{
+        UserChange, UserRole, UserSpec,
+        binding::{BindingSpec, Exchange},
+        deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
+        identity::{Identity, JoinRole},
+        issuer::IssuerSpec,
+    },
     audit::{About, Note, Origin, Verdict},
-    binding::{BindingSpec, Exchange},
-    cluster::{Object, ObjectKind},
+    cluster::{
+        Object, ObjectKind,
+        sealed::{Clear, KeyId, LoginAt, Sealed},
+    },
     command::{Command, Decision},
-    container::{PortSpec, Protocol},
-    deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
     id::{
         DeployTokenId, Generation, MemberId, NetworkId, NodeId, RequestId, ServiceId, TaskId, TokenId, UserId,
     },
-    identity::{Identity, JoinRole},
-    issuer::IssuerSpec,
-    item::{FileMount, ItemKind, ItemSpec, NewVersion},
     login::{Directory, LogIn, LoginMethodSpec, People, Provider, RoleRule, Search},
     message,
-    network::NetworkSpec,
-    node::{Availability, Incarnation, NodeClass, NodeSpec},
+    node::{Availability, Incarnation, NodeClass, NodeSpec, session::TaskReport},
     policy::PolicySpec,
     registry::{LoginKind, RegistrySpec, SealedLogin},
-    route::IngressPort,
-    sealed::{Clear, KeyId, LoginAt, Sealed},
-    service::{ImagePin, Mode, RolloutState, RolloutStep, ServiceSpec, Slot, TemplateVersion},
-    session::TaskReport,
-    task::{Health, Inheritance, Observed, PendingReason, TaskState},
+    service::{
+        ImagePin, Mode, RolloutState, RolloutStep, ServiceSpec, Slot, TemplateVersion,
+        container::{PortSpec, Protocol},
+        item::{FileMount, ItemKind, ItemSpec, NewVersion},
+        task::{Health, Inheritance, Observed, PendingReason, TaskState},
+    },
     time::ClusterTime,
+    traffic::{network::NetworkSpec, route::IngressPort},
 };
 use store::Store;
 

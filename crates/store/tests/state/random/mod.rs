@@ -10,12 +10,14 @@ use std::sync::Arc;
 use crate::common::{bootstrap, encode, load};
 use chooser::{Chooser, Random};
 use model::{
+    access::{
+        deployer::{DeployToken, beyond_image},
+        identity::Identity,
+    },
     cluster::Cluster,
     command::{Command, Entry, Rejection},
-    deployer::{DeployToken, beyond_image},
     id::{Generation, RequestId},
-    identity::Identity,
-    task::Task,
+    service::task::Task,
     time::ClusterTime,
 };
 use store::{Change, Store};
