@@ -34,14 +34,16 @@ use model::{
 use store::Store;
 
 use crate::{
-    failover::{self, Target},
-    home::{self, Home},
-    local_data::Pin,
+    failover,
+    failover::Target,
+    home,
+    home::Home,
     needs,
     pass::{Key, Pass},
     room,
     scheduler::{Batch, Want, load::host_ports, nodes::Nodes},
     slots,
+    volumes::local_data::Pin,
 };
 
 /// After so many rejections in a row, which take four minutes, a replica may never start.

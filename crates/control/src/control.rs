@@ -16,12 +16,15 @@ use model::{
 use store::{Change, Store};
 
 use crate::{
-    claims, cron,
+    claims,
     fetches::Fetches,
-    home, lease, order,
+    home,
+    jobs::cron,
+    lease, order,
     pass::{Key, Pass, Soft, Taken},
     plan::{IdSource, Plan},
-    reap, reconcile,
+    reconcile,
+    reconcile::reap,
     reports::{FirstReports, NODES_CONNECT, READY_NODES_REPORT},
     scheduler::{
         Batch, Want,

@@ -26,11 +26,10 @@ use store::Store;
 
 use crate::{
     failover,
-    local_data::{self, Pin},
     reconcile::slot::{is_on_lost_node, is_surplus},
     volume_loss,
+    volumes::{local_data, local_data::Pin, writers::share_a_node},
     words::node_name,
-    writers::share_a_node,
 };
 
 /// Where a slot may have its next container.

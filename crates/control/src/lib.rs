@@ -13,72 +13,63 @@
 //! `enforce`, `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, `upgrade`, [`certificates`],
 //! [`failover`], `explain` with `words`, `counted`, [`liveness`].
 
-mod balance;
 pub mod certificates;
 mod claims;
 mod control;
-mod counted;
-mod cron;
 mod enforce;
-mod explain;
-mod explain_jobs;
-mod explain_restarts;
-mod explain_traffic;
 pub mod failover;
 mod fetches;
 mod home;
-mod host_ports;
+pub mod jobs;
 mod lease;
 pub mod liveness;
-mod loads;
-mod local_data;
 mod needs;
 mod order;
 mod pass;
 pub mod plan;
-mod reap;
 mod reconcile;
 mod reports;
-mod restart;
+mod rollout;
 mod room;
 pub mod routes;
-pub mod schedule;
 mod scheduler;
 mod slots;
 mod sole_writer;
 mod stack;
 mod standby;
-mod unready;
-mod update;
+mod status;
 mod upgrade;
-mod volume_backup;
 mod volume_loss;
+mod volumes;
 mod words;
-mod writers;
 
-pub use balance::{Move, moves};
 pub use control::Control;
-pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
-pub use explain_jobs::waiting_cron;
-pub use explain_traffic::problems_on_nodes;
 pub use fetches::{Fetch, Fetches};
 pub use home::{excluded as excludes_home, stopped_for_move};
-pub use host_ports::{
-    clashes as host_port_clashes_with, host_port_clashes, port_closed_by_return, port_of_way_back,
-    ports_meeting_on,
-};
 pub use liveness::Liveness;
-pub use loads::migrates;
-pub use local_data::prevents_move;
 pub use needs::{circle as needs_in_a_circle, missing as missing_need};
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
 pub use reconcile::global::wants as wants_global;
 pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};
+pub use scheduler::{
+    balance::{Move, moves},
+    host_ports::{
+        clashes as host_port_clashes_with, host_port_clashes, port_closed_by_return, port_of_way_back,
+        ports_meeting_on,
+    },
+};
 pub use sole_writer::slot_data;
-pub use volume_backup::{
-    backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
+pub use status::{
+    explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting},
+    explain_jobs::waiting_cron,
+    explain_traffic::problems_on_nodes,
 };
 pub use volume_loss::required_volumes;
+pub use volumes::{
+    backup::{backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation},
+    loads::migrates,
+    local_data::prevents_move,
+    writers::{two_writers, two_writers_on_return, writers_meeting_on},
+};
 pub use words::{cause, subject};
-pub use writers::{two_writers, two_writers_on_return, writers_meeting_on};

@@ -17,8 +17,9 @@ use model::{
 use store::Store;
 
 use crate::{
-    failover, loads,
+    failover,
     reconcile::slot::{is_between_runs, is_healthy, is_on_lost_node},
+    volumes::loads,
 };
 
 /// What of it is not there, in words; `None` when a task may start.

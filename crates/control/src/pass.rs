@@ -22,20 +22,22 @@ use rustc_hash::FxHashMap;
 use store::Store;
 
 use crate::{
-    claims::{self, Claims},
+    claims,
+    claims::Claims,
     enforce, failover,
     fetches::Fetches,
-    home::{self, Home},
-    lease, loads,
-    local_data::{self, Pin},
-    needs, order,
+    home,
+    home::Home,
+    lease, needs, order,
     plan::{IdSource, MAX_DECISIONS},
+    reconcile::{restart, restart::was_rejected_for},
     reports::FirstReports,
-    restart::{self, was_rejected_for},
     room::StuckByNode,
     scheduler::{Batch, Want, nodes::Nodes, place_restart},
     slots::SLACK,
-    sole_writer, stack, standby, upgrade, volume_loss, words, writers,
+    sole_writer, stack, standby, upgrade, volume_loss,
+    volumes::{loads, local_data, local_data::Pin, writers},
+    words,
 };
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.

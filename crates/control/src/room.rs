@@ -19,19 +19,21 @@ use model::{
 use store::Store;
 
 use crate::{
-    claims, enforce,
-    home::{self, Home},
-    local_data::{self, Pin},
+    claims, enforce, home,
+    home::Home,
     needs,
     pass::Pass,
-    reconcile::slot::{fits_nowhere, node_of},
-    restart::{runs_once, was_rejected_for},
+    reconcile::{
+        restart::{runs_once, was_rejected_for},
+        slot::{fits_nowhere, node_of},
+    },
     scheduler::{
         Batch, Want, fits, lack,
         nodes::Nodes,
         view::{follow, without_standby},
     },
     slots, standby,
+    volumes::{local_data, local_data::Pin},
     words::{node_name, slot_name},
 };
 

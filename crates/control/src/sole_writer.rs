@@ -24,11 +24,11 @@ use planted::Bug;
 use store::Store;
 
 use crate::{
-    lease::{self, Held},
-    local_data,
+    lease,
+    lease::Held,
     reconcile::slot::is_on_lost_node,
+    volumes::{local_data, writers::share_a_node},
     words::node_name,
-    writers::share_a_node,
 };
 
 /// What the agent of a task needs to know about the data of the task's slot.

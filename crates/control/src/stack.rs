@@ -21,9 +21,10 @@ use model::{
 use store::Store;
 
 use crate::{
-    loads, order,
+    order,
     pass::{Key, Pass},
     reports,
+    volumes::loads,
 };
 
 /// A service that somebody else changes at the same moment is looked at again after so long.

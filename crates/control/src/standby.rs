@@ -21,9 +21,8 @@ use model::{
 };
 
 use crate::{
-    enforce,
-    home::{self, Home},
-    local_data::Pin,
+    enforce, home,
+    home::Home,
     pass::{Key, Pass},
     reconcile::slot::{SlotTasks, has_engine, is_healthy, node_of},
     room,
@@ -35,6 +34,7 @@ use crate::{
         refusal,
     },
     slots::keeps_its_own,
+    volumes::local_data::Pin,
 };
 
 /// Keeps a task that its successor has replaced, if a way back may need it and it costs nobody anything. Otherwise it is to be stopped.

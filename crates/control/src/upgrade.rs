@@ -20,10 +20,11 @@ use model::{
 use store::Store;
 
 use crate::{
-    home::{self, Home},
-    local_data::Pin,
+    home,
+    home::Home,
     reconcile::slot::{has_ended_for_good, node_of},
     slots,
+    volumes::local_data::Pin,
 };
 
 /// The slot's last task, if that has stopped on an outdated node and may be restarted there.

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use consensus::{Body, Membership, SnapshotMeta};
-use control::schedule::Schedule;
+use control::jobs::schedule::Schedule;
 use model::{
     access::identity::Identity,
     command::{Command, Decision, Entry},

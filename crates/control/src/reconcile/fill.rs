@@ -16,14 +16,16 @@ use super::{
     slot::{SlotTasks, has_engine, is_on_lost_node, node_of},
 };
 use crate::{
-    enforce, home, local_data,
+    enforce, home,
     pass::{Fill, Key, Pass},
-    reap,
-    slots::{self, is_outdated, read, version_for, wants, wants_to_move},
+    reconcile::reap,
+    slots,
+    slots::{is_outdated, read, version_for, wants, wants_to_move},
     standby,
+    volumes::local_data,
 };
 
-/// Brings one slot forward; returns whether something in it waits for the budget of [`update`](crate::update).
+/// Brings one slot forward; returns whether something in it waits for the budget of [`update`](crate::rollout).
 pub(crate) fn slot(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
     if pass.has_acted(service.id, slot) {
         return false;

@@ -32,8 +32,7 @@ use super::{
 use crate::{
     enforce, order,
     pass::{Fill, Key, Pass},
-    reap,
-    restart::{self, runs_once},
+    reconcile::{reap, restart, restart::runs_once},
     scheduler::{Want, lack},
     slots::{CONFIRMED_AFTER, read, wanted, wants},
     words,

@@ -10,8 +10,11 @@ pub(crate) mod fill;
 pub(crate) mod global;
 pub(crate) mod job;
 pub(crate) mod lost;
+pub(crate) mod reap;
 pub(crate) mod replicated;
+pub(crate) mod restart;
 pub(crate) mod slot;
+pub(crate) mod unready;
 
 use model::{
     id::ServiceId,
@@ -20,11 +23,12 @@ use model::{
 use store::Store;
 
 use crate::{
-    claims, home, local_data, order,
+    claims, home, order,
     pass::{Key, Pass},
-    reap, reports,
-    slots::{self, wanted, wants},
-    stack, unready, update,
+    reports, rollout, slots,
+    slots::{wanted, wants},
+    stack,
+    volumes::local_data,
 };
 
 /// Looks at a whole service. `resume` is the replica to begin with; returns where to go on when the plan is full.
@@ -89,7 +93,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     }
     // No replica is stopped for a release that this plan takes back.
     if pass.advanced.insert(id) && pass.failed.before(store, service).is_none() {
-        update::advance(pass, service);
+        rollout::advance(pass, service);
     }
     None
 }

@@ -22,7 +22,7 @@ use model::{
 use store::Store;
 
 use super::slot::{has_engine, is_healthy, is_surplus};
-use crate::{home, local_data};
+use crate::{home, volumes::local_data};
 
 /// Ended tasks of slots that were scaled away stay visible for the first few of them.
 const KEPT_BEYOND: u32 = 5;

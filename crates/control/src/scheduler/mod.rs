@@ -9,10 +9,13 @@
 //!
 //! Read in this order: [`bits`], [`load`], [`counts`], [`nodes`], [`filter`], [`class`].
 
+pub(crate) mod balance;
 pub(crate) mod bits;
 pub(crate) mod class;
+pub(crate) mod counted;
 pub(crate) mod counts;
 pub(crate) mod filter;
+pub(crate) mod host_ports;
 pub(crate) mod load;
 pub(crate) mod nodes;
 pub(crate) mod view;

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 
-use control::schedule::Schedule;
+use control::jobs::schedule::Schedule;
 use model::{
     command::{Command, Decision},
     id::{CronId, ServiceId},

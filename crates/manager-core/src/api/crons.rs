@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use control::schedule::Schedule;
+use control::jobs::schedule::Schedule;
 use model::{
     command::Command,
     id::{CronId, ServiceId},

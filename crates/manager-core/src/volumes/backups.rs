@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use control::{
     NODES_CONNECT, backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
-    schedule::Schedule,
+    jobs::schedule::Schedule,
 };
 use model::{
     access::identity::Identity,

@@ -21,11 +21,11 @@ use super::{
     standing::{Standing, is_unwatched, watched_again},
 };
 use crate::{
-    loads,
     pass::Pass,
     reconcile::slot::is_coming_back,
-    room,
-    slots::{self, SLACK, waits_for_a_person},
+    room, slots,
+    slots::{SLACK, waits_for_a_person},
+    volumes::loads,
 };
 
 /// By this much a rollout's wait for an upgrade is extended at a time, each time with a log entry.

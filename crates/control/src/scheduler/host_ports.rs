@@ -18,7 +18,7 @@ use store::Store;
 
 use crate::{
     routes::is_ingress,
-    writers::{is_over, share_a_node},
+    volumes::writers::{is_over, share_a_node},
 };
 
 /// What in a declaration is published on a port that has another meaning on some node. `old`: the service that it changes.

@@ -22,10 +22,10 @@ use model::{
 use planted::Bug;
 
 use crate::{
+    jobs::schedule::Schedule,
     pass::{Key, Pass},
     reconcile::job::{STAYS, is_ending},
     reports,
-    schedule::Schedule,
 };
 
 /// For how long a run waits for the one before to be stopped; well within the minute that it may be

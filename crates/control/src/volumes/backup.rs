@@ -14,7 +14,7 @@ use model::{
 };
 use store::Store;
 
-use crate::schedule::Schedule;
+use crate::jobs::schedule::Schedule;
 
 /// For how long the loss of a volume is told. It may have been meant.
 const LOSS_IS_TOLD: Duration = Duration::from_secs(24 * 3600);

@@ -22,10 +22,13 @@ use super::{is_same, takes_new};
 use crate::{
     enforce, order,
     pass::Pass,
-    reconcile::slot::{SlotTasks, fits_nowhere, is_between_runs, is_healthy, is_on_lost_node, node_of},
-    restart, room,
-    slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
-    unready::has_proved_itself,
+    reconcile::{
+        restart,
+        slot::{SlotTasks, fits_nowhere, is_between_runs, is_healthy, is_on_lost_node, node_of},
+        unready::has_proved_itself,
+    },
+    room, slots,
+    slots::{frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
     words,
 };
 

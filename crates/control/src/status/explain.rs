@@ -25,20 +25,22 @@ use model::{
 use store::Store;
 
 use crate::{
-    certificates, counted, enforce,
-    explain_jobs::{cron, job_summary, waiting_cron},
-    explain_restarts::{ends_often, failed_successor, failing_since, last_end},
-    explain_traffic::{traffic, unfit_certificates, without_ingress},
-    failover, home, lease, loads, local_data, needs, order,
+    certificates, enforce, failover, home, lease, needs, order,
     reconcile::{
         global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
+    rollout::{hook, message_parts},
     room::{Stuck, StuckByNode, stuck_on_all},
-    scheduler::view::without_standby,
+    scheduler::{counted, view::without_standby},
     slots, sole_writer,
-    update::{hook, message_parts},
-    upgrade, volume_backup,
+    status::{
+        explain_jobs::{cron, job_summary, waiting_cron},
+        explain_restarts::{ends_often, failed_successor, failing_since, last_end},
+        explain_traffic::{traffic, unfit_certificates, without_ingress},
+    },
+    upgrade,
+    volumes::{backup, loads, local_data},
     words::{cause, node_name, slot_name, subject, times},
 };
 
@@ -93,8 +95,8 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     list.extend(store.deliveries().iter().filter_map(undelivered));
     list.extend(store.deploy_tokens().iter().filter_map(|token| ends_soon(token, store.time())));
     let volumes = || store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
-    list.extend(volumes().filter_map(|volume| volume_backup::late(store, volume)));
-    list.extend(volumes().filter_map(|volume| volume_backup::lost(store, volume)));
+    list.extend(volumes().filter_map(|volume| backup::late(store, volume)));
+    list.extend(volumes().filter_map(|volume| backup::lost(store, volume)));
     list.extend(volumes().filter_map(|volume| failover::happened(store, volume)));
     let (all, mut kept, mut subjects) = (list.len(), 0, BTreeSet::new());
     let mut hides_subjects = false;
@@ -496,8 +498,7 @@ fn lost_data(store: &Store, service: &Service) -> Vec<Message> {
     let volumes = store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
     let own =
         |volume: &&Volume| service.spec.template.container.volumes().any(|name| name == volume.spec.name);
-    let told =
-        |volume| failover::happened(store, volume).into_iter().chain(volume_backup::lost(store, volume));
+    let told = |volume| failover::happened(store, volume).into_iter().chain(backup::lost(store, volume));
     let lost = volumes.filter(own).flat_map(told);
     lost.map(|Waiting { object, why, .. }| message!(VolumeStatus { volume: object.name }).because(why))
         .collect()

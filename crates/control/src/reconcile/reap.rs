@@ -18,11 +18,12 @@ use planted::Bug;
 use store::Store;
 
 use crate::{
-    home, lease, local_data,
+    home, lease,
     pass::{Key, Pass},
     plan::MAX_DECISIONS,
     reconcile::slot::{SlotTasks, is_left_behind, node_of},
     sole_writer,
+    volumes::local_data,
 };
 
 /// Ended tasks kept per slot: enough to see why a slot moved, bounded under a crash loop.

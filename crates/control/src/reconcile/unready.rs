@@ -22,10 +22,12 @@ use model::{
 };
 
 use crate::{
-    home, loads, needs,
+    home, needs,
     pass::{Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node, node_of},
-    slots, words,
+    slots,
+    volumes::loads,
+    words,
 };
 
 /// A pool that looks after its connections is well again this soon after its database.

@@ -55,15 +55,20 @@ use model::{
 use planted::Bug;
 
 use crate::{
-    claims, enforce,
-    home::{self, Home},
+    claims, enforce, home,
+    home::Home,
     lease, needs,
     pass::{Fill, Key, Pass},
-    reconcile::slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
+    reconcile::{
+        slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
+        unready,
+    },
     room,
     scheduler::Want,
-    slots::{self, is_under_way},
-    stack, standby, unready, upgrade, writers,
+    slots,
+    slots::is_under_way,
+    stack, standby, upgrade,
+    volumes::writers,
 };
 use cursor::Next;
 pub(crate) use fetch::parts as message_parts;

@@ -26,12 +26,14 @@ use super::{
     standing::Standing,
 };
 use crate::{
-    home,
-    loads::{self, migrates_until, migration_ends_by},
-    order,
+    home, order,
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
     slots, sole_writer, stack, upgrade,
+    volumes::{
+        loads,
+        loads::{migrates_until, migration_ends_by},
+    },
     words::{cause, node_name},
 };
 

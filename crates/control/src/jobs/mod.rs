@@ -1,0 +1,4 @@
+//! Crons and their schedules.
+
+pub(crate) mod cron;
+pub mod schedule;
