@@ -10,10 +10,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use agent_core::{
-    engine::{ContainerRequest, EngineError, EngineErrorKind},
-    labels::Labels,
-};
+use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind, labels::Labels};
 use model::{
     id::ServiceId,
     policy::ports::is_common,

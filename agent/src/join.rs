@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use agent_core::labels::NODE;
+use agent_core::engine::labels::NODE;
 use anyhow::{Context, Result, bail, ensure};
 use model::{
     access::identity::JoinRole,

@@ -2,10 +2,7 @@
 
 use std::fs;
 
-use agent_core::{
-    engine::{EngineCall, EngineErrorKind},
-    labels,
-};
+use agent_core::engine::{EngineCall, EngineErrorKind, labels};
 use anyhow::{Context, Result, anyhow, bail};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use telemetry::say;

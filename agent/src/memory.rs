@@ -4,7 +4,7 @@ use std::{path::Path, sync::mpsc, thread};
 
 use agent_core::{
     event::Event,
-    stored::{StoreWrite, Stored, TaskRecord},
+    state::stored::{StoreWrite, Stored, TaskRecord},
 };
 use anyhow::{Context, Result};
 use ledger::{Batch, Ledger, LedgerError, Table};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use agent_core::labels;
+use agent_core::engine::labels;
 use model::id::{ClusterId, NodeId};
 
 /// Whose containers are ours.

@@ -10,7 +10,7 @@ use std::{
 use agent_core::{
     agent::{Agent, Config as CoreConfig, ENGINE_PATIENCE},
     event::Event,
-    stored::Stored,
+    state::stored::Stored,
 };
 use anyhow::{Context, Result, anyhow, bail};
 use model::node::Facts;

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use agent_core::stored::TaskRecord;
+use agent_core::state::stored::TaskRecord;
 use ledger::{Batch, Ledger, Table};
 use model::{
     access::identity::{CertName, Identity},

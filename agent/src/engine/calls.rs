@@ -2,12 +2,9 @@
 
 use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Duration};
 
-use agent_core::{
-    engine::{
-        ContainerRequest, ContainerStatus, ContainerView, DiscardVolumes, EngineCall, EngineError,
-        EngineErrorKind, OpOutcome,
-    },
-    labels::Labels,
+use agent_core::engine::{
+    ContainerRequest, ContainerStatus, ContainerView, DiscardVolumes, EngineCall, EngineError,
+    EngineErrorKind, OpOutcome, labels::Labels,
 };
 use bollard::{
     Docker,

@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use agent_core::{
-    engine::ContainerRequest,
+use agent_core::engine::{
+    ContainerRequest,
     labels::{CLUSTER, NODE},
 };
 use bollard::models::{

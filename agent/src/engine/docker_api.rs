@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
-use agent_core::{
-    engine::{ContainerRequest, EngineError, EngineErrorKind},
+use agent_core::engine::{
+    ContainerRequest, EngineError, EngineErrorKind,
     labels::{Labels, SERVICE_NAME},
 };
 use bollard::{models::Mount as DockerMount, query_parameters::ListContainersOptionsBuilder};

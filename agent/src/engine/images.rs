@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use agent_core::labels::{PREVIOUS_IMAGE, SERVICE_NAME};
+use agent_core::engine::labels::{PREVIOUS_IMAGE, SERVICE_NAME};
 use bollard::{
     errors::Error as DockerError,
     models::ContainerSummary,

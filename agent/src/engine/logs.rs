@@ -2,8 +2,8 @@
 
 use std::{path::Path, time::Duration};
 
-use agent_core::{
-    engine::EngineErrorKind,
+use agent_core::engine::{
+    EngineErrorKind,
     labels::{LOG_FILES, SERVICE_NAME, SLOT},
 };
 use bollard::models::ContainerInspectResponse;

@@ -7,8 +7,8 @@ use std::{
 };
 
 use agent_core::{
+    engine::labels::{CLUSTER, NODE, SERVICE_NAME},
     event::{Event, Part},
-    labels::{CLUSTER, NODE, SERVICE_NAME},
 };
 use bollard::{
     Docker,

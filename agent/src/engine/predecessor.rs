@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use agent_core::{
-    engine::{ContainerRequest, EngineError, EngineErrorKind},
+use agent_core::engine::{
+    ContainerRequest, EngineError, EngineErrorKind,
     labels::{CLUSTER, NODE, SERVICE_NAME},
 };
 use bollard::{

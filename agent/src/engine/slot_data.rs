@@ -3,10 +3,7 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use agent_core::{
-    engine::{ContainerRequest, EngineError, EngineErrorKind},
-    labels::SERVICE_NAME,
-};
+use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind, labels::SERVICE_NAME};
 use bollard::models::ContainerInspectResponse;
 use model::{
     policy::places::clean,

@@ -11,9 +11,9 @@ use agent_core::{
     engine::{
         AttemptId, Cause, Change, ContainerRequest, ContainerStatus, ContainerView, EngineCall,
         EngineErrorKind, OpOutcome,
+        labels::{Labels, container_name},
     },
     event::Event,
-    labels::{Labels, container_name},
 };
 use futures_util::StreamExt as _;
 use model::{

@@ -5,8 +5,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use agent_core::{
-    engine::EngineError,
+use agent_core::engine::{
+    EngineError,
     labels::{SERVICE_NAME, SLOT, TASK},
 };
 use bollard::{

@@ -11,7 +11,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use agent_core::labels::{CLUSTER, Labels, NODE};
+use agent_core::engine::labels::{CLUSTER, Labels, NODE};
 use bollard::{
     Docker,
     models::{

@@ -2,10 +2,7 @@
 
 use std::{collections::HashMap, net::Ipv4Addr, time::Duration};
 
-use agent_core::{
-    engine::{CheckResult, ContainerStatus, ContainerView, MAX_CHECK_OUTPUT},
-    labels::Labels,
-};
+use agent_core::engine::{CheckResult, ContainerStatus, ContainerView, MAX_CHECK_OUTPUT, labels::Labels};
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status, ContainerSummary,
     ContainerSummaryStateEnum as Listed, EndpointSettings, HealthStatusEnum, HealthcheckResult, MountPoint,

@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use agent_core::{
-    engine::{ContainerRequest, EngineCall, EngineError, EngineErrorKind},
+use agent_core::engine::{
+    ContainerRequest, EngineCall, EngineError, EngineErrorKind,
     labels::{CLUSTER, NODE},
 };
 use bollard::{

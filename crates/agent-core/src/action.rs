@@ -12,7 +12,7 @@ use model::{
     time::Instant,
 };
 
-use crate::{engine::EngineCall, probes::ProbeRequest, stored::StoreWrite};
+use crate::{engine::EngineCall, probes::ProbeRequest, state::stored::StoreWrite};
 
 /// One output.
 #[derive(Debug, Clone, PartialEq)]

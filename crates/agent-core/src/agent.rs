@@ -20,21 +20,18 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::{
     action::Action,
-    assignment::Assignments,
     certificates::Certificates,
+    engine::{health::EngineHealth, labels::Labels},
     event::Event,
     fetch::Fetches,
     files::Files,
-    health::EngineHealth,
-    labels::Labels,
     lease::Leases,
-    pending::Pending,
     probes::Asked,
     pulls::PullPermits,
     queue::FairQueue,
     report::Reports,
     session::Session,
-    stored::Stored,
+    state::{assignment::Assignments, pending::Pending, stored::Stored},
     task::{Context, Task},
     traffic::Traffic,
 };

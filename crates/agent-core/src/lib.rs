@@ -13,21 +13,14 @@
 
 pub mod action;
 pub mod agent;
-mod answer;
-mod assignment;
 mod certificates;
 mod container;
-mod containers;
 pub mod engine;
 pub mod event;
-mod exit;
 mod fetch;
 mod files;
-mod health;
-pub mod labels;
 mod lease;
 mod managers;
-mod pending;
 mod prepare;
 pub mod probes;
 mod pulls;
@@ -37,7 +30,7 @@ mod report;
 mod restart;
 mod session;
 mod slot_data;
-pub mod stored;
+pub mod state;
 mod task;
 #[cfg(test)]
 mod testing;

@@ -16,10 +16,10 @@ use model::{
 use crate::{
     action::Action,
     agent::{Agent, Owner},
-    assignment::{Difference, Outcome},
     container::{Container, Phase},
     engine::{EngineCall, EngineError, OpOutcome},
     pulls::Given,
+    state::assignment::{Difference, Outcome},
     task::Task,
     traffic::Drain,
 };

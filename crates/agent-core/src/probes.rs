@@ -24,8 +24,7 @@ use crate::{
     action::Action,
     agent::Agent,
     container::{Container, Phase},
-    engine::{CheckResult, MAX_CHECK_OUTPUT},
-    exit::seconds,
+    engine::{CheckResult, MAX_CHECK_OUTPUT, exit::seconds},
     task::Task,
 };
 

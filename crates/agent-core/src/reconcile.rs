@@ -23,8 +23,10 @@ use planted::Bug;
 
 use crate::{
     container::{Container, Phase},
-    engine::{AttemptId, ContainerRequest, EngineCall},
-    labels::{Labels, container_name},
+    engine::{
+        AttemptId, ContainerRequest, EngineCall,
+        labels::{Labels, container_name},
+    },
     prepare::Image,
     pulls::Given,
     slot_data::default_hostname,

@@ -108,8 +108,9 @@ fn exhausted(policy: &RestartPolicy, history: &mut History, now: Instant) -> Opt
     if history.restarts.len() < usize::try_from(allowed).unwrap_or(usize::MAX) {
         return None;
     }
-    let window =
-        model::status::optional((!policy.window.is_zero()).then(|| crate::exit::seconds(policy.window)));
+    let window = model::status::optional(
+        (!policy.window.is_zero()).then(|| crate::engine::exit::seconds(policy.window)),
+    );
     Some(match allowed {
         1 => message!(RestartLimitOfOne { window }),
         _ => message!(RestartLimitReached { allowed, window }),

@@ -22,11 +22,11 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::{
     container::{Container, Phase},
-    engine::{Cause, ContainerStatus, ContainerView, UnseenStop},
-    exit,
+    engine::{Cause, ContainerStatus, ContainerView, UnseenStop, exit},
     prepare::Prepare,
-    restart::{self, End, History, Verdict},
-    stored::TaskRecord,
+    restart,
+    restart::{End, History, Verdict},
+    state::stored::TaskRecord,
     traffic::{Drain, Traffic, addresses},
 };
 

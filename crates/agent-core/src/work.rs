@@ -23,12 +23,12 @@ use planted::Bug;
 use crate::{
     action::Action,
     agent::{Agent, Owner},
-    answer,
     container::Phase,
-    engine::{EngineCall, EngineError, EngineErrorKind, OpOutcome},
+    engine::{EngineCall, EngineError, EngineErrorKind, OpOutcome, answer},
     pulls::{Given, PullDecision},
-    reconcile::{self, Step},
-    stored::StoreWrite,
+    reconcile,
+    reconcile::Step,
+    state::stored::StoreWrite,
     task::{Call, Task},
 };
 

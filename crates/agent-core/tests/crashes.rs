@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use agent_core::{
     engine::{EngineCall, EngineErrorKind},
     event::{EngineFacts, Event},
-    stored::Stored,
+    state::stored::Stored,
 };
 use model::{
     id::TaskId,

@@ -217,7 +217,7 @@ fn command(world: &mut World, words: &[&str]) {
         "sleep" => world.now = world.now + Duration::from_millis(number(1)),
         "restart" if words.get(1) == Some(&"while-hung") => world.restart_while_hung(),
         "restart" => world.restart(),
-        "lose-ledger" => world.ledger = agent_core::stored::Stored::default(),
+        "lose-ledger" => world.ledger = agent_core::state::stored::Stored::default(),
         "mute" => world.mute = true,
         "die" => {
             let container = world.container_of(number(1)).unwrap();

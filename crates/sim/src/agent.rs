@@ -6,7 +6,7 @@ use agent_core::{
     action::KeptFile,
     agent::{Agent, Config},
     engine::ContainerChange,
-    stored::{StoreWrite, Stored},
+    state::stored::{StoreWrite, Stored},
 };
 use model::{
     id::{ClusterId, NodeId, TaskId},

@@ -384,7 +384,7 @@ impl World {
             }
             Fault::LoseLedger(node) => {
                 self.crash_agent(*node, "and loses its ledger", true);
-                self.nodes[*node].ledger = agent_core::stored::Stored::default();
+                self.nodes[*node].ledger = agent_core::state::stored::Stored::default();
                 self.nodes[*node].promised = None;
                 self.checks.ledger_lost(*node);
             }

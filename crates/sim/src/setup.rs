@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use agent_core::stored::Stored;
+use agent_core::state::stored::Stored;
 use manager_core::Bootstrap;
 use model::{
     access::identity::{Identity, JoinRole},

@@ -2,12 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use agent_core::{
-    engine::{
-        Cause, Change, ContainerChange, ContainerRequest, ContainerStatus, ContainerView, EngineCall,
-        EngineError, EngineErrorKind, OpOutcome,
-    },
-    labels::Labels,
+use agent_core::engine::{
+    Cause, Change, ContainerChange, ContainerRequest, ContainerStatus, ContainerView, EngineCall,
+    EngineError, EngineErrorKind, OpOutcome, labels::Labels,
 };
 use model::{
     service::{

@@ -17,7 +17,7 @@ use agent_core::{
     engine::{EngineCall, EngineError, EngineErrorKind, OpOutcome},
     event::{EngineFacts, Event},
     probes::ProbeRequest,
-    stored::{StoreWrite, Stored},
+    state::stored::{StoreWrite, Stored},
 };
 use model::{
     id::{ClusterId, MemberId, NodeId, ServiceId, TaskId},

@@ -1,6 +1,6 @@
 //! Actions and states as short lines.
 
-use agent_core::{action::Action, engine::EngineCall, stored::StoreWrite};
+use agent_core::{action::Action, engine::EngineCall, state::stored::StoreWrite};
 use model::{
     node::session::AgentMessage,
     service::{

@@ -12,7 +12,7 @@ use agent_core::{
     action::Action,
     agent::{Agent as Core, Config},
     event::{EngineFacts, Event},
-    stored::Stored,
+    state::stored::Stored,
 };
 use model::{id::TaskId, node::session::ManagerMessage, time::Instant};
 use rpc::tls::ClientTls;

@@ -6,12 +6,9 @@ use std::{
     time::Duration,
 };
 
-use agent_core::{
-    engine::{
-        Change, ContainerChange, ContainerRequest, ContainerStatus, ContainerView, EngineCall, EngineError,
-        EngineErrorKind, OpOutcome,
-    },
-    labels::Labels,
+use agent_core::engine::{
+    Change, ContainerChange, ContainerRequest, ContainerStatus, ContainerView, EngineCall, EngineError,
+    EngineErrorKind, OpOutcome, labels::Labels,
 };
 use model::{
     service::{

@@ -2,7 +2,7 @@
 
 use std::{net::Ipv4Addr, sync::Arc};
 
-use agent_core::{engine::ContainerRequest, labels::Labels};
+use agent_core::engine::{ContainerRequest, labels::Labels};
 use model::service::{
     container::{ContainerSpec, Healthcheck, PortSpec},
     storage::Storage,

@@ -15,10 +15,7 @@ pub(crate) use volumes::Files;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent_core::{
-    engine::{Change, ContainerChange, ContainerStatus, ContainerView},
-    labels::Labels,
-};
+use agent_core::engine::{Change, ContainerChange, ContainerStatus, ContainerView, labels::Labels};
 use model::{
     id::{ClusterId, NodeId},
     service::task::{BoundPort, Exit, Health},

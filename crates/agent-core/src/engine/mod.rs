@@ -4,6 +4,12 @@
 //! something is not there. And a call that may or may not have happened ([`EngineErrorKind::is_uncertain`]) is followed
 //! by a look, never by a second call.
 
+pub(crate) mod answer;
+pub(crate) mod containers;
+pub(crate) mod exit;
+pub(crate) mod health;
+pub mod labels;
+
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use model::{
@@ -22,7 +28,7 @@ use model::{
     traffic::route::NetworkRoute,
 };
 
-use crate::labels::Labels;
+use crate::engine::labels::Labels;
 
 /// One call to the engine. Every call is answered by exactly one `EngineDone`, unless it was cancelled.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,9 +7,8 @@ use planted::Bug;
 
 use crate::{
     agent::{Agent, LEAST_WARMUPS},
-    engine::{Change, ContainerChange, ContainerView},
+    engine::{Change, ContainerChange, ContainerView, labels::Labels},
     event::EngineFacts,
-    labels::Labels,
 };
 
 impl Agent {
