@@ -16,17 +16,17 @@ use tokio::{
 };
 
 use crate::{
-    clock::Clock,
     connection::{Connection, ConnectionErrors},
     docker_api::DockerApi,
     engine::Engine,
-    exec::{self, Execs},
+    exec,
+    exec::Execs,
     files::Files,
+    host::{clock::Clock, notify},
     kept::keeper::Keeper,
     logs::{Logs, Wanted},
     memory::Memory,
     metrics::Probes,
-    notify,
     renew::{Addresses, News},
     traffic::TrafficRequest,
     watchdog::Watchdog,

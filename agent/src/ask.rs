@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub async fn ask(managers: &[String], tls: &ClientTls, request: &Request) -> Result<Response> {
     let call = CallRequest {
         request: request.to_bytes(),
-        request_id: crate::entropy::number()?,
+        request_id: crate::host::entropy::number()?,
         stale: false,
         deadline_ms: u64::try_from(DEADLINE.as_millis()).expect("fits"),
         ..CallRequest::default()

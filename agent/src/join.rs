@@ -19,7 +19,7 @@ use crate::{
     config::Config,
     directory::Directory,
     engine::Engine,
-    facts,
+    host::facts,
     identity::{Given, Identity},
     network,
     ours::Ours,

@@ -50,7 +50,7 @@ pub async fn leave(args: Leave) -> Result<()> {
     removed.map_err(|error| anyhow!(error))?;
     let files = Files::new(config.memory_dir.as_deref(), ours.node);
     if let Some(socket) = config.engine().strip_prefix("unix://") {
-        crate::engine::hold::Holds::new(files.clone(), socket.as_ref()).forget_all();
+        crate::engine::mounts::hold::Holds::new(files.clone(), socket.as_ref()).forget_all();
     }
     files.wipe_all().context("the secrets of containers")?;
     forget(&directory)?;

@@ -11,39 +11,31 @@ mod act;
 mod args;
 mod ask;
 mod attempts;
-mod cdi;
-mod clock;
 mod config;
 mod connection;
 mod directory;
 mod docker_api;
 mod engine;
-mod entropy;
 mod exec;
-mod facts;
 mod files;
 mod frame;
-mod host_ports;
+mod host;
 mod identity;
 mod join;
 mod kept;
 mod leave;
-mod listener_group;
 mod logs;
 mod memory;
 mod mesh;
 mod metrics;
 mod network;
-mod notify;
 mod ours;
 mod probe;
-mod program;
 mod renew;
-mod resolvers;
 mod run;
 mod sharing;
-mod sock_diag;
 mod traffic;
+mod volumes;
 mod watchdog;
 
 use std::{process::ExitCode, time::Duration};
@@ -79,8 +71,12 @@ fn start(cli: Cli) -> Result<()> {
         return watchdog::run(leases);
     }
     if let Command::Hold(asked) = &cli.command {
-        let step =
-            engine::hold::step(asked.source.as_deref(), asked.inode.as_deref(), &asked.at, asked.no_links);
+        let step = engine::mounts::hold::step(
+            asked.source.as_deref(),
+            asked.inode.as_deref(),
+            &asked.at,
+            asked.no_links,
+        );
         return step.with_context(|| format!("{}", asked.at.display()));
     }
     if let Command::Man { dir } = &cli.command {
@@ -93,7 +89,9 @@ fn start(cli: Cli) -> Result<()> {
         Command::Join(join) => runtime.block_on(join::join(join)),
         Command::Run(run) => runtime.block_on(run::run(run)),
         Command::Leave(leave) => runtime.block_on(leave::leave(leave)),
-        Command::Pause { engine, containers } => runtime.block_on(engine::pause::run(&engine, &containers)),
+        Command::Pause { engine, containers } => {
+            runtime.block_on(engine::mounts::pause::run(&engine, &containers))
+        }
         // They have no use for this runtime.
         Command::Mesh(_) | Command::Watchdog { .. } | Command::Hold(_) | Command::Man { .. } => Ok(()),
         Command::Version => {

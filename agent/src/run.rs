@@ -24,25 +24,27 @@ use crate::{
     act::{Executor, Local, Traffic},
     args::Run,
     attempts::Attempts,
-    cdi::Devices,
-    clock::Clock,
     config::{Config, MESH_PORT},
     directory::Directory,
     docker_api::DockerApi,
-    engine::{self, Engine, Images, Logins, Parts},
-    entropy,
-    exec::{self, Execs},
-    facts::{self, MeshAddress},
+    engine,
+    engine::{Engine, Images, Logins, Parts},
+    exec,
+    exec::Execs,
     files::Files,
+    host::{cdi::Devices, clock::Clock, entropy, facts, facts::MeshAddress},
     identity::Identity,
-    kept::{self, keeper::Keeper},
+    kept,
+    kept::keeper::Keeper,
     logs::Logs,
-    memory::{self, Memory},
-    mesh,
-    metrics::{self, Probes, Sources},
+    memory,
+    memory::Memory,
+    mesh, metrics,
+    metrics::{Probes, Sources},
     network::Networks,
     ours::Ours,
-    renew::{self, News},
+    renew,
+    renew::News,
     sharing, traffic,
 };
 
@@ -241,7 +243,7 @@ impl Daemon {
     async fn serve(mut self) -> Result<()> {
         let mut terminate = signal(SignalKind::terminate()).context("signals")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("signals")?;
-        crate::notify::ready();
+        crate::host::notify::ready();
         self.agent.handle_timeout(self.clock.now());
         let mut outcome = Ok(());
         while outcome.is_ok() && self.act() {
@@ -271,7 +273,7 @@ impl Daemon {
 
     fn shut_down(&mut self) {
         tracing::info!("the agent ends; containers go on");
-        crate::notify::stopping();
+        crate::host::notify::stopping();
         self.agent.handle_event(Event::ShutdownRequested { hold: hold() }, self.clock.now());
     }
 

@@ -33,10 +33,10 @@ use tokio::{
 
 use crate::{
     frame,
+    host::program,
     mesh::{Settings, current},
     metrics::Counts,
     network::Networks,
-    program,
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -22,7 +22,11 @@ use rustix::{
     process::{Pid, Signal, kill_process},
 };
 
-use crate::{clock::since_boot, directory::Locked, files::Files, program};
+use crate::{
+    directory::Locked,
+    files::Files,
+    host::{clock::since_boot, program},
+};
 
 /// Between two looks. So long a container may run that an engine starts after its lease has ended.
 const LOOK: Duration = Duration::from_millis(50);

@@ -76,7 +76,10 @@ impl Engine {
         let view = self.look(container).await.map_err(|error| error.message)?;
         let name = super::calls::held_for(view.map(|view| view.labels));
         let places = format!("a mount of {name}");
-        super::places::within(places, super::places::PATIENCE, move || holds.hold_again(&name)).await?
+        crate::engine::mounts::places::within(places, crate::engine::mounts::places::PATIENCE, move || {
+            holds.hold_again(&name)
+        })
+        .await?
     }
 
     /// What lies at a path, in pieces of an archive.

@@ -37,8 +37,8 @@ use tokio::{
 use super::{
     Engine, chain,
     error::{Doing, sorted},
-    raw::HEADER,
 };
+use crate::engine::logs::raw::HEADER;
 
 /// Between two questions whether a program has ended that has closed its output. Nearly all end with it, so that one question does; the
 /// engine's events would take a subscription for each program.

@@ -25,14 +25,21 @@ use rustix::fs::{XattrFlags, setxattr};
 use time::OffsetDateTime;
 
 use super::{
-    CREATE_TIMEOUT, Engine, cause, create,
-    credentials::{self, Login},
+    CREATE_TIMEOUT, Engine, create,
     error::{DISK_FULL, Doing, sorted, within},
-    hold::Holds,
     images::repository,
-    places, slot_data, view,
+    view,
 };
-use crate::{docker_api::DockerApi, host_ports::are_free_for, sharing};
+use crate::{
+    docker_api::DockerApi,
+    engine::{
+        images::{credentials, credentials::Login},
+        logs::cause,
+        mounts::{hold::Holds, places, slot_data},
+    },
+    host::ports::are_free_for,
+    sharing,
+};
 
 /// An engine that lives answers a ping in milliseconds.
 const PING: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use super::{
     Engine,
     error::{Doing, sorted},
 };
-use crate::cdi::{DeviceNode, Needs, Place};
+use crate::host::cdi::{DeviceNode, Needs, Place};
 
 /// Engines of every age know these by a driver of their own, which comes with the tool that writes their specification.
 const NVIDIA: &str = "nvidia.com/gpu=";

@@ -141,7 +141,7 @@ mod tests {
     use crate::{
         docker_api::DockerApi,
         engine::{
-            hold::Holds,
+            mounts::hold::Holds,
             testing::{give_up_during, scripted},
         },
         files::Files,

@@ -15,39 +15,23 @@
 mod archive;
 mod attach;
 mod calls;
-mod cause;
 mod create;
-mod credentials;
 mod devices;
 mod docker_api;
 mod error;
 mod exec;
-mod first_copy;
-mod follower;
 mod hidden;
-pub mod hold;
 mod images;
-mod last_words;
-mod layers;
-mod lines;
-mod load;
 mod logs;
+pub mod mounts;
 mod networks;
-pub mod pause;
-mod places;
 mod predecessor;
 mod product;
-mod raw;
-mod replaced_data;
 mod routing;
-mod share;
 mod signalled;
-mod slot_data;
 mod unnoticed;
 mod usage;
-mod verifier;
 mod view;
-mod volumes;
 mod watch;
 
 use std::{
@@ -62,25 +46,28 @@ use std::{
 use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error as DockerError};
 
 pub use attach::{Attached, Output};
-pub use credentials::Logins;
 pub use error::{chain, lacks_containerd};
-pub use first_copy::MARKERS as FILLING;
-pub use images::{Images, MAX_USED};
+pub use images::{Images, MAX_USED, credentials::Logins};
 pub(crate) use logs::{before_now, split_stamp};
+pub use mounts::{
+    first_copy::MARKERS as FILLING,
+    verifier::VerifierId,
+    volumes::{exchange, is_mounted},
+};
 pub use usage::Used;
-pub use verifier::VerifierId;
-pub use volumes::{exchange, is_mounted};
 pub use watch::watch;
 
 use model::policy::places::clean;
 
 use crate::{
-    attempts::Attempts, cdi::Devices, docker_api::DockerApi, files::Files, host_ports::Refused,
+    attempts::Attempts,
+    docker_api::DockerApi,
+    files::Files,
+    host::{cdi::Devices, ports::Refused},
     network::Networks,
 };
-pub use follower::MISSING;
-use hold::Holds;
-pub use logs::ContainerLog;
+pub use logs::{ContainerLog, follower::MISSING};
+use mounts::hold::Holds;
 pub use networks::ISOLATED;
 
 /// Where an engine usually listens.
@@ -124,8 +111,8 @@ struct Inner {
     images: Option<Images>,
     /// Containers from or to which files are being copied, once for each copy.
     copies: Mutex<Vec<String>>,
-    pauses: pause::Pauses,
-    volume_locks: first_copy::VolumeLocks,
+    pauses: mounts::pause::Pauses,
+    volume_locks: mounts::first_copy::VolumeLocks,
 }
 
 /// What an engine's containers get of a node, and what they do not.
@@ -163,8 +150,8 @@ impl Engine {
             address: address.to_owned(),
             negotiated: Mutex::new(None),
             copies: Mutex::default(),
-            pauses: pause::Pauses::default(),
-            volume_locks: first_copy::VolumeLocks::default(),
+            pauses: mounts::pause::Pauses::default(),
+            volume_locks: mounts::first_copy::VolumeLocks::default(),
             cpu_millis: AtomicU64::new(0),
             logins,
             networks,

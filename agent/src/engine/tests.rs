@@ -38,9 +38,10 @@ use tests::{
 };
 use tokio::sync::mpsc;
 
-use super::{Engine, Parts, hold::Holds, watch};
+use super::{Engine, Parts, watch};
 use crate::{
     attempts::{Attempts, Line, What},
+    engine::mounts::hold::Holds,
     files::Files,
     kept::keeper::Keeper,
     logs::{self, Wanted},

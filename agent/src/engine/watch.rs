@@ -33,11 +33,11 @@ use tokio::{
 };
 
 use super::{
-    Engine, cause,
+    Engine,
     error::{Doing, chain, sorted},
     hidden, product, view,
 };
-use crate::{kept::keeper::Keeper, ours::Ours};
+use crate::{engine::logs::cause, kept::keeper::Keeper, ours::Ours};
 
 /// The pauses between two tries.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
@@ -397,7 +397,7 @@ async fn note_ends_with_engine(client: &Docker, containers: &mut [ContainerView]
 async fn began(client: &Docker) -> OffsetDateTime {
     let network = client.inspect_network("bridge", None).await.ok();
     let made = network.and_then(|network| view::moment(&network.created?));
-    made.unwrap_or_else(|| OffsetDateTime::now_utc() - crate::clock::since_boot())
+    made.unwrap_or_else(|| OffsetDateTime::now_utc() - crate::host::clock::since_boot())
 }
 
 fn ended_well(container: &ContainerView) -> bool {

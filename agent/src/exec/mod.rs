@@ -5,23 +5,16 @@
 //! A command begins when its client is there, and ends with whatever ends first: itself, its client, the connection to it, or the time
 //! that it has. What it left in its session is ended with it.
 
-mod consistent;
-mod data;
-mod dumps;
 mod files;
 mod images;
 mod ports;
 mod program;
-mod repositories;
-mod restic;
 pub(crate) mod stream;
-mod transfer;
-mod volume;
 
 use std::{sync::Arc, time::Duration};
 
+pub use crate::volumes::consistent::clean_up_backups;
 use agent_core::event::Event;
-pub use consistent::clean_up_backups;
 pub use images::{DIRECTORY as UPLOADS, keep_uploads_tidy, tidy_uploads};
 use model::{
     exec::{AGENT_STOPS, Exec, Frame, MAX_IDLE, Work},
@@ -59,7 +52,7 @@ pub struct Execs {
     events: mpsc::Sender<Event>,
     tls: ClientTls,
     places: Arc<Semaphore>,
-    dumps: dumps::Dumps,
+    dumps: crate::volumes::dumps::Dumps,
     stop: CancellationToken,
 }
 
@@ -78,7 +71,7 @@ impl Execs {
     /// In containers of an engine. `events`: what is heard of its volumes.
     pub fn new((engine, ours): (Engine, Ours), tls: ClientTls, events: mpsc::Sender<Event>) -> Self {
         let (places, stop) = (Arc::new(Semaphore::new(MAX_COMMANDS)), CancellationToken::new());
-        Self { engine, ours, events, tls, places, dumps: dumps::Dumps::default(), stop }
+        Self { engine, ours, events, tls, places, dumps: crate::volumes::dumps::Dumps::default(), stop }
     }
 
     /// Ends all commands: nobody carries their streams any more.
@@ -198,12 +191,12 @@ impl Execs {
         let is_verified = work.order.as_ref().is_some_and(|order| order.verify.is_some());
         let container = if is_verified || work.hook.is_some() { Some(container?) } else { None };
         let reading = self.dumps.admit(work)?;
-        let preparing = data::prepare(engine, self.ours.cluster, work, container.as_deref());
+        let preparing = crate::volumes::data::prepare(engine, self.ours.cluster, work, container.as_deref());
         let ready = self.within(bounds, preparing).await?;
         let mut hook = match work.hook.as_ref().filter(|_| work.task != DataTask::List).zip(container) {
             Some((hook, container)) => {
                 // Not given up half-way, as any other command.
-                let program = data::program(hook, &work.task);
+                let program = crate::volumes::data::program(hook, &work.task);
                 let attached = engine.attach(&container, &program).await?;
                 Some((container, attached))
             }
@@ -212,7 +205,7 @@ impl Execs {
         let doing = async {
             let hook = hook.as_mut().map(|(_, attached)| attached);
             tokio::select! {
-                done = data::work(engine, &ready, hook, to) => done,
+                done = crate::volumes::data::work(engine, &ready, hook, to) => done,
                 () = from.gone() => Err(Cut::Gone),
             }
         };
@@ -224,7 +217,7 @@ impl Execs {
         }
         // Giving the repository back may take long, and keeps nobody from the volume.
         drop(reading);
-        data::clean_up(engine, &ready, done.is_err()).await;
+        crate::volumes::data::clean_up(engine, &ready, done.is_err()).await;
         self.tell_of_volumes(work).await;
         done
     }
@@ -234,18 +227,22 @@ impl Execs {
         let (engine, name) = (&self.engine, work.order.as_ref().map_or("", |order| &order.volume));
         let mut facts = None;
         match work.task {
-            DataTask::Send { last } => transfer::send(engine, name, last, (from, to)).await?,
+            DataTask::Send { last } => crate::volumes::transfer::send(engine, name, last, (from, to)).await?,
             DataTask::Receive { replace, last } => {
-                transfer::receive(engine, name, (replace, last), (from, to)).await?;
+                crate::volumes::transfer::receive(engine, name, (replace, last), (from, to)).await?;
             }
             DataTask::AddKey => {
-                repositories::add_key(&work.order.clone().unwrap_or_default(), self.ours.cluster).await?;
+                crate::volumes::repositories::add_key(
+                    &work.order.clone().unwrap_or_default(),
+                    self.ours.cluster,
+                )
+                .await?;
             }
-            _ => facts = Some(volume::manage(engine, self.ours, name, &work.task).await?),
+            _ => facts = Some(crate::volumes::volume::manage(engine, self.ours, name, &work.task).await?),
         }
         self.tell_of_volumes(work).await;
         match facts {
-            Some(facts) => data::answer(&to, &facts).await,
+            Some(facts) => crate::volumes::data::answer(&to, &facts).await,
             None => Ok(0),
         }
     }

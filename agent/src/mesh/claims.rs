@@ -12,7 +12,7 @@ use model::service::container::Protocol;
 use tokio::time::Instant;
 
 use super::sockets::Sockets;
-use crate::host_ports::{Holder, holder};
+use crate::host::ports::{Holder, holder};
 
 /// A program that is no service may restart too, and is back within this time.
 const RESTART: Duration = Duration::from_secs(10);

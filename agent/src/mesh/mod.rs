@@ -73,7 +73,7 @@ pub struct Settings {
 impl Settings {
     /// The same in the agent and in a process that it would start now.
     pub fn fingerprint(&self) -> String {
-        format!("{} {self:?}", crate::program::build())
+        format!("{} {self:?}", crate::host::program::build())
     }
 }
 

@@ -35,7 +35,7 @@ use super::{
     user::{Home, IMAGES_SOCKET},
     workers::Workers,
 };
-use crate::entropy;
+use crate::host::entropy;
 
 /// What could not be done (a port was taken) is tried again so often.
 const TRY_AGAIN: Duration = Duration::from_secs(1);

@@ -32,7 +32,7 @@ use super::{
     sockets::Sockets,
     workers::Workers,
 };
-use crate::clock::Clock;
+use crate::host::clock::Clock;
 
 /// What no replica takes waits so long for newer routes: less than anybody notices, more
 /// than a route needs.

@@ -15,7 +15,7 @@ use std::{
 
 use model::{hash::Fnv, service::runtime::Runtime, traffic::route::NetworkRoute};
 
-use crate::resolvers::Resolvers;
+use crate::host::resolvers::Resolvers;
 
 /// Below the agent's directory.
 pub const DIRECTORY: &str = "resolvers";

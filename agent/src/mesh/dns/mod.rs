@@ -25,7 +25,7 @@ use model::id::NetworkId;
 use tokio_util::sync::CancellationToken;
 
 use super::proxy::ProxyState;
-use crate::resolvers::Resolvers;
+use crate::host::resolvers::Resolvers;
 
 /// Where names are asked for.
 const PORT: u16 = 53;

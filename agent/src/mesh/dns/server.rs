@@ -23,8 +23,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{forward::Forwarder, message::Question};
-use crate::mesh::{ports, proxy::ProxyState, sockets::Kind};
-use crate::resolvers::Resolvers;
+use crate::{
+    host::resolvers::Resolvers,
+    mesh::{ports, proxy::ProxyState, sockets::Kind},
+};
 
 /// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the
 /// asker asks again.

@@ -16,7 +16,7 @@ use super::{
     conn::{self, PeerConn, UNREACHABLE},
     stream::Purpose,
 };
-use crate::{mesh::proxy::ProxyState, sock_diag};
+use crate::{host::sock_diag, mesh::proxy::ProxyState};
 
 /// Streams wait so long at most.
 const LONGEST: Duration = Duration::from_secs(120);
