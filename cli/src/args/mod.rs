@@ -3,14 +3,13 @@
 //! Flags of services use Docker Swarm's words. Values that have problems of their own (sizes, durations, mounts) are
 //! taken as text here and read in `spec`, so that all of them are reported at once.
 
+pub(crate) mod access;
 mod acme;
 mod alert;
 mod audit;
-mod authority;
 mod backup;
 mod cluster;
 mod deploy;
-mod deploy_token;
 mod exec;
 mod freeze;
 mod hook;
@@ -18,18 +17,13 @@ mod hosts;
 mod image;
 mod item;
 mod job;
-mod login;
 mod maintain;
 mod object;
-mod pipeline;
-mod policy;
 mod registry;
 mod runtime;
 mod security;
 mod service;
-mod share;
 mod stack;
-mod user;
 mod volume;
 
 use std::{path::PathBuf, time::Duration};
@@ -40,17 +34,24 @@ use clap::{
 };
 use model::event::Revision;
 
+pub use access::{
+    authority::AuthorityCommand,
+    deploy_token::{DeployTokenCommand, DeployTokenCreate},
+    login::{Dashboard, Login, LoginMethodCommand, LoginMethodSet, Logout},
+    pipeline::{BindingCommand, BindingCreate, IssuerCommand, IssuerSet, RefTypeArg},
+    policy::{GrantFlags, PolicyCommand, PolicySet},
+    share::ShareCommand,
+    user::{CanI, Out, UserCommand, UserCreate, UserUpdate},
+};
 pub use acme::{AcmeCommand, AcmeSet};
 pub use alert::{AlertCommand, AlertSet};
 pub use audit::{AuditCommand, AuditLs};
-pub use authority::AuthorityCommand;
 pub use backup::{Backup, BackupCommand};
 pub use cluster::{
     AvailabilityArg, ClassArg, ContextCommand, DevCommand, ManagerCommand, NetworkCommand, NodeCommand,
     NodeUpdate, PoolCommand, RoleArg, SwitchArg, TokenCommand, TokenCreate,
 };
 pub use deploy::{Deploy, DeployCommand, DeployRelease, Steer};
-pub use deploy_token::{DeployTokenCommand, DeployTokenCreate};
 pub use exec::{Cp, Exec, PortForward, Stats, Top};
 pub use freeze::{FreezeCommand, FreezeSet};
 pub use hook::{HookFlags, KeepMigration};
@@ -58,11 +59,8 @@ pub use hosts::{HostFlags, NodeInstall, NodeUninstall, Upgrade};
 pub use image::{ImageCommand, ImagePush};
 pub use item::{ConfigCommand, ItemCreate, ItemUpdate, SecretCommand};
 pub use job::{CronCommand, CronSet, JobCommand, JobCreate, JobFlags, OnLostArg, OverlapArg, Run};
-pub use login::{Dashboard, Login, LoginMethodCommand, LoginMethodSet, Logout};
 pub use maintain::{Maintain, Rebalance};
 pub use object::{Apply, Delete, Diff, Files, Get, OutputArg, ShowValues};
-pub use pipeline::{BindingCommand, BindingCreate, IssuerCommand, IssuerSet, RefTypeArg};
-pub use policy::{GrantFlags, PolicyCommand, PolicySet};
 pub use registry::{RegistryCommand, RegistrySet};
 pub use runtime::RuntimeFlags;
 pub use security::{NamespaceArg, SecurityFlags};
@@ -70,9 +68,7 @@ pub use service::{
     ConditionArg, Create, CreateLists, FailoverArg, FailureActionArg, ModeArg, OrderArg, PullArg,
     ServiceCommand, SpecFlags, Update, UpdateLists,
 };
-pub use share::ShareCommand;
 pub use stack::{ComposeFiles, ImportCommand, StackCommand};
-pub use user::{CanI, Out, UserCommand, UserCreate, UserUpdate};
 pub use volume::{VolumeBackup, VolumeCommand, VolumeCreate, VolumeRestore, VolumeSet};
 
 /// Talks to an Orch cluster.

@@ -1,54 +1,37 @@
 //! One file per command. A command reads its arguments, asks the client, and prints.
 
+pub(crate) mod access;
 mod acme;
-mod alert;
 mod audit;
-mod authority;
-mod backup;
 pub mod check;
-mod context;
+pub(crate) mod cluster;
 mod cp;
 mod cron;
-mod dashboard;
 mod deploy;
-mod deploy_token;
 mod dev;
 mod events;
 mod exec;
-mod freeze;
 mod hosts;
 mod image;
 mod import;
 mod inspect;
 mod item;
 mod job;
-mod login;
-mod login_method;
 mod logs;
-mod manager;
 mod network;
-mod node;
 mod object;
-mod pipeline;
-mod policy;
 mod port_forward;
 mod ps;
-pub(crate) mod rebalance;
 mod registry;
 mod run;
 mod scale;
 mod service;
-mod share;
 mod shell;
 mod stack;
 mod stats;
 mod status;
-mod support;
-mod token;
 mod top;
-mod user;
 mod volume;
-mod whoami;
 
 use std::{
     io::IsTerminal as _,
@@ -107,7 +90,7 @@ impl Session {
         if !self.global.is_context_typed {
             bearer::agrees_with(context)?;
         }
-        login::warn_of_end(context);
+        access::login::warn_of_end(context);
         Client::new(context, &self.config, self.global.stale, self.global.timeout)
     }
 
@@ -303,33 +286,33 @@ async fn carry_out(cli: Cli) -> Result<Code, Failure> {
         Command::Job(command) => job::run(&session, command).await,
         Command::Cron(command) => cron::run(&session, command).await,
         Command::Scale(scale) => scale::run(&session, scale).await,
-        Command::Rebalance(rebalance) => rebalance::run(&session, rebalance).await,
-        Command::Node(command) => node::run(&session, command).await,
+        Command::Rebalance(rebalance) => cluster::rebalance::run(&session, rebalance).await,
+        Command::Node(command) => cluster::node::run(&session, command).await,
         Command::Upgrade(flags) => hosts::upgrade(&session, &flags).await,
-        Command::Manager(command) => manager::run(&session, command).await,
-        Command::Freeze(command) => freeze::run(&session, command).await,
+        Command::Manager(command) => cluster::manager::run(&session, command).await,
+        Command::Freeze(command) => cluster::freeze::run(&session, command).await,
         Command::Registry(command) => registry::run(&session, command).await,
         Command::Image(command) => image::run(&session, command).await,
         Command::Volume(command) => volume::run(&session, command).await,
-        Command::Alert(command) => alert::run(&session, command).await,
+        Command::Alert(command) => cluster::alert::run(&session, command).await,
         Command::Acme(command) => acme::run(&session, command).await,
-        Command::Share(command) => share::run(&session, command).await,
-        Command::Policy(command) => policy::run(&session, command).await,
+        Command::Share(command) => access::share::run(&session, command).await,
+        Command::Policy(command) => access::policy::run(&session, command).await,
         Command::Secret(command) => item::secret(&session, command).await,
         Command::Config(command) => item::config(&session, command).await,
         Command::Network(command) => network::run(&session, command).await,
-        Command::Authority(command) => authority::run(&session, command).await,
-        Command::Token(command) => token::run(&session, command).await,
-        Command::User(command) => user::run(&session, command).await,
-        Command::Dashboard(flags) => dashboard::run(&session, &flags).await,
-        Command::Login(flags) => login::run(&session, flags).await,
-        Command::Logout(flags) => login::end(&session, flags),
-        Command::LoginMethod(command) => login_method::run(&session, command).await,
-        Command::Whoami => whoami::run(&session).await,
-        Command::CanI(question) => whoami::can_i(&session, question).await,
-        Command::DeployToken(command) => deploy_token::run(&session, command).await,
-        Command::DeployBinding(command) => pipeline::binding(&session, command).await,
-        Command::Issuer(command) => pipeline::issuer(&session, command).await,
+        Command::Authority(command) => access::authority::run(&session, command).await,
+        Command::Token(command) => access::token::run(&session, command).await,
+        Command::User(command) => access::user::run(&session, command).await,
+        Command::Dashboard(flags) => access::dashboard::run(&session, &flags).await,
+        Command::Login(flags) => access::login::run(&session, flags).await,
+        Command::Logout(flags) => access::login::end(&session, flags),
+        Command::LoginMethod(command) => access::login_method::run(&session, command).await,
+        Command::Whoami => access::whoami::run(&session).await,
+        Command::CanI(question) => access::whoami::can_i(&session, question).await,
+        Command::DeployToken(command) => access::deploy_token::run(&session, command).await,
+        Command::DeployBinding(command) => access::pipeline::binding(&session, command).await,
+        Command::Issuer(command) => access::pipeline::issuer(&session, command).await,
         Command::Audit(command) => audit::run(&session, command).await,
         Command::Ps(ps) => ps::run(&session, ps).await,
         Command::Logs(logs) => logs::run(&session, logs).await,
@@ -340,12 +323,12 @@ async fn carry_out(cli: Cli) -> Result<Code, Failure> {
         Command::Top(top) => top::run(&session, top).await,
         Command::Events(events) => events::run(&session, events).await,
         Command::Status => status::run(&session).await,
-        Command::Backup(flags) => backup::run(&session, flags).await,
-        Command::SupportBundle(flags) => support::run(&session, flags).await,
+        Command::Backup(flags) => cluster::backup::run(&session, flags).await,
+        Command::SupportBundle(flags) => cluster::support::run(&session, flags).await,
         Command::Check(check) => check::run(&session, &check).await,
         Command::Why { reference } => status::why(&session, reference).await,
         Command::Import(command) => import::run(&session, command).await,
-        Command::Context(command) => context::run(&session, command).await,
+        Command::Context(command) => cluster::context::run(&session, command).await,
         Command::Dev(command) => dev::run(&session, command).await,
         Command::Completions { .. } | Command::Man { .. } | Command::Version => Ok(Code::DONE),
     }

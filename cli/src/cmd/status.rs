@@ -6,8 +6,9 @@ use model::{
     time::ClusterTime,
 };
 
-use super::{Session, context};
+use super::Session;
 use crate::{
+    cmd::cluster::context,
     exit::{Code, Failure},
     output::{age, rows, table::Table},
 };

@@ -555,7 +555,7 @@ fn a_rebalance_says_why_a_replica_has_stayed() {
     rejected.observed.message = message!(LoggedError { detail: "no such directory" });
     let rows = [row(task(1, 1, 2, TaskState::Running), "h1"), row(rejected, "h2")];
     let mut moved = [PreviewedMove { replica: "ispyb.1".into(), from: "h1".into(), to: "h2".into() }];
-    let told = crate::cmd::rebalance::correct(&mut moved, &rows);
+    let told = crate::cmd::cluster::rebalance::correct(&mut moved, &rows);
     assert_eq!(
         told,
         ["ispyb.1 was to go to h2, and is on h1: its successor on h2 did not serve: no such directory"]

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     args::{RoleArg, TokenCreate},
     client::{Client, unexpected},
-    cmd::{context, token},
+    cmd::{access::token, cluster::context},
     context::{Context, Contexts},
     exit::{Code, Failure},
     output,

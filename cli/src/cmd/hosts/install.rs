@@ -15,7 +15,7 @@ use super::{
 use crate::{
     args::{NodeInstall, RoleArg, TokenCreate},
     client::Client,
-    cmd::{get_node, manager, token},
+    cmd::{access::token, cluster::manager, get_node},
     exit::{Code, Failure},
     ssh::{Host, Input},
 };

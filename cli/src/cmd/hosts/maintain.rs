@@ -27,7 +27,10 @@ use super::{
 use crate::{
     args::Maintain,
     client::Client,
-    cmd::{freeze, get_node, manager},
+    cmd::{
+        cluster::{freeze, manager},
+        get_node,
+    },
     exit::{Code, Failure},
     output::progress::Progress,
     ssh::{Error, Host},

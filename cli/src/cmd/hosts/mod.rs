@@ -22,9 +22,10 @@ use model::{
 use serde::Serialize;
 
 pub use self::{install::install, maintain::maintain, uninstall::uninstall, upgrade::upgrade};
-use super::{Session, manager};
+use super::Session;
 use crate::{
     client::Client,
+    cmd::cluster::manager,
     exit::{Code, Failure},
     output::{
         age,

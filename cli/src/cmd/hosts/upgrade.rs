@@ -23,7 +23,10 @@ use super::{
 use crate::{
     args,
     client::Client,
-    cmd::{freeze, get_node, manager},
+    cmd::{
+        cluster::{freeze, manager},
+        get_node,
+    },
     exit::{Code, Failure},
     ssh::{Error, Host},
 };

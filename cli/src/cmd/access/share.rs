@@ -13,10 +13,10 @@ use model::{
     service::item::ItemKind,
 };
 
-use super::{Session, delete, object::escaped};
 use crate::{
     args::ShareCommand,
     client::Client,
+    cmd::{Session, delete, object::escaped},
     exit::{Code, Failure},
     output::{self, age, table::Table},
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use model::access::deployer::DeployVerb;
 
-use super::{ListFlags, Names};
+use crate::args::{ListFlags, Names};
 
 /// `deploy-token …`
 #[derive(Debug, Subcommand)]
@@ -45,6 +45,6 @@ pub struct DeployTokenCreate {
     pub quiet: bool,
 }
 
-pub(super) fn verb(text: &str) -> Result<DeployVerb, String> {
+pub(in crate::args) fn verb(text: &str) -> Result<DeployVerb, String> {
     text.parse().map_err(|error: model::access::deployer::ParseDeployVerbError| error.to_string())
 }

@@ -14,10 +14,10 @@ use model::{
 use pki::{CaCertificate, CertificateError, KeyAndCsr, LeafCertificate};
 use serde::Serialize;
 
-use super::Session;
 use crate::{
     args::CanI,
     client::{Client, unexpected},
+    cmd::Session,
     context::{Context, Contexts},
     exit::{Code, Failure},
     output::{self, age, users},

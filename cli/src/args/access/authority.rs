@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::WaitFlags;
+use crate::args::WaitFlags;
 
 /// `authority …`
 #[derive(Debug, Subcommand)]

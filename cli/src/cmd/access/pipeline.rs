@@ -10,10 +10,11 @@ use model::{
     request::Request,
 };
 
-use super::{Session, authority, certificates, delete, deploy_token::warn_without, manager};
+use super::{authority, deploy_token::warn_without};
 use crate::{
     args::{BindingCommand, BindingCreate, IssuerCommand, IssuerSet, Names},
     client::Client,
+    cmd::{Session, certificates, cluster::manager, delete},
     exit::{Code, Failure},
     output::{self, age, pipelines},
 };

@@ -11,10 +11,10 @@ use pki::LeafCertificate;
 use rpc::tls::with_port;
 use tokio::{net::TcpStream, time::timeout};
 
-use super::Session;
 use crate::{
     args::Dashboard,
     client::random,
+    cmd::Session,
     context::Contexts,
     exit::{Code, Failure},
     oidc,

@@ -10,10 +10,10 @@ use model::{
 };
 use pki::KeyAndCsr;
 
-use super::{Session, remove};
 use crate::{
     args::{Out, UserCommand, UserCreate, UserUpdate},
     client::{Client, unexpected},
+    cmd::{Session, remove},
     context::{Context, Contexts},
     exit::{Code, Failure},
     output::{self, age, users},
@@ -98,7 +98,7 @@ async fn what_stays(client: &Client, user: &User) -> Result<Vec<String>, Failure
 }
 
 /// That the removal of a disabled user lets the person log in again.
-pub(super) fn lifted_ban(user: &User) -> Option<String> {
+pub(in crate::cmd) fn lifted_ban(user: &User) -> Option<String> {
     let name = &user.spec.name;
     (user.disabled && user.origin.is_some()).then(|| {
         format!("{name} was disabled, and is kept out of logins no more; again: orchctl user update {name} --disable")
@@ -181,7 +181,7 @@ fn change(update: UserUpdate) -> UserChange {
     UserChange { roles: Some(role).filter(|roles| !roles.is_empty()), life: ttl, disabled }
 }
 
-pub(super) async fn list(client: &Client) -> Result<Vec<User>, Failure> {
+pub(in crate::cmd) async fn list(client: &Client) -> Result<Vec<User>, Failure> {
     client.ask(Request::ListUsers).await
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use model::access::{binding::RefType, deployer::DeployVerb};
 
-use super::{ListFlags, Names, cluster::choice};
+use crate::args::{ListFlags, Names, cluster::choice};
 
 /// `issuer …`
 #[derive(Debug, Subcommand)]

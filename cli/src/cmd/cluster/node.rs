@@ -7,10 +7,10 @@ use model::{
     service::{Mode, Slot, task::Task},
 };
 
-use super::{Session, cron, get_node, hosts, inspect, network};
 use crate::{
     args::{NodeCommand, NodeUpdate, WaitFlags},
     client::Client,
+    cmd::{Session, cron, get_node, hosts, inspect, network},
     exit::{Code, Failure},
     output::{self, age, progress::Progress, rows},
     value, wait,

@@ -5,10 +5,11 @@ use model::{
     request::{LoginMethodView, Request},
 };
 
-use super::{Session, authority, certificates, registry, remove};
+use super::authority;
 use crate::{
     args::{LoginMethodCommand, LoginMethodSet, Names},
     client::Client,
+    cmd::{Session, certificates, registry, remove},
     exit::{Code, Failure},
     output::{self, logins},
 };

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use model::{request::MemberStatus, time::ClusterTime};
 use pki::LeafCertificate;
 
-use super::{Session, manager, whoami};
+use super::manager;
 use crate::{
     args::{ContextCommand, ListFlags},
+    cmd::{Session, access::whoami},
     context::{Context, Contexts, Credentials, write_private},
     exit::{Code, Failure},
     output::{self, age, table::Table},

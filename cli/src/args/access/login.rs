@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{ArgGroup, Args, Subcommand};
 use model::login::RoleRule;
 
-use super::{ListFlags, Names};
+use crate::args::{ListFlags, Names};
 
 /// `login`
 #[derive(Debug, Args)]

@@ -21,10 +21,10 @@ use regex::Regex;
 use serde_json::{Value, json};
 use tokio::{process::Command, time::timeout};
 
-use super::Session;
 use crate::{
     args::SupportBundle,
     client::{Client, WatchItem},
+    cmd::Session,
     exit::{Code, Failure},
     output::{self, table::Table},
 };
@@ -215,7 +215,7 @@ async fn list(client: &Client, path: &str) -> Result<Vec<Value>, Failure> {
         let (_, mut page) = client.rest(Method::GET, &format!("/v1/{path}{after}"), None).await?;
         all.extend(page["items"].as_array_mut().into_iter().flatten().map(Value::take));
         let Some(next) = page["next"].as_str() else { break };
-        after = format!("?after={}", super::object::escaped(next));
+        after = format!("?after={}", crate::cmd::object::escaped(next));
     }
     Ok(all)
 }

@@ -7,10 +7,10 @@ use model::{
     request::{PolicyVerdict, Request},
 };
 
-use super::{Session, delete, network};
 use crate::{
     args::{Names, PolicyCommand, PolicySet, SwitchArg},
     client::Client,
+    cmd::{Session, delete, network},
     exit::{Code, Failure},
     output::{self, policy as rows},
     spec::policy as file,

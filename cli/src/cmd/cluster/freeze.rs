@@ -9,10 +9,10 @@ use model::{
     request::Request,
 };
 
-use super::{Session, delete};
 use crate::{
     args::{FreezeCommand, FreezeSet, Names},
     client::Client,
+    cmd::{Session, delete},
     exit::{Code, Failure},
     output::{self, rows},
     value::{calendar, window},

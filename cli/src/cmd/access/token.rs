@@ -12,10 +12,10 @@ use model::{
     time::ClusterTime,
 };
 
-use super::Session;
 use crate::{
     args::{TokenCommand, TokenCreate},
     client::{Client, unexpected},
+    cmd::Session,
     exit::{Code, Failure},
     output::{self, age, rows},
 };
@@ -88,6 +88,7 @@ async fn revoke(session: &Session, texts: &[String]) -> Result<Code, Failure> {
     let tokens =
         problems.all("TOKEN", texts, |text| text.parse::<TokenId>().map_err(|error| error.to_string()));
     let tokens: BTreeMap<_, _> = texts.iter().map(String::as_str).zip(problems.finish(tokens)?).collect();
-    super::remove(session, &session.client()?, texts, |text| Request::RevokeToken(tokens[&*text])).await?;
+    crate::cmd::remove(session, &session.client()?, texts, |text| Request::RevokeToken(tokens[&*text]))
+        .await?;
     Ok(Code::DONE)
 }

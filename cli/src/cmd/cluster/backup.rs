@@ -17,10 +17,10 @@ use model::{
 };
 use zeroize::Zeroizing;
 
-use super::Session;
 use crate::{
     args::{Backup, BackupCommand},
     client::BackupItem,
+    cmd::Session,
     exit::{Code, Failure},
     output, terminal,
 };

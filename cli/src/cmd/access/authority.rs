@@ -8,10 +8,11 @@ use model::{
 };
 use pki::CaCertificate;
 
-use super::{Session, whoami};
+use super::whoami;
 use crate::{
     args::{AuthorityCommand, WaitFlags},
     client::Client,
+    cmd::Session,
     exit::{Code, Failure},
     output::{
         self, age, authority as shown,

@@ -10,10 +10,11 @@ use model::{
 };
 use pki::{DeploySecret, DeployToken};
 
-use super::{Session, authority, manager};
+use super::authority;
 use crate::{
     args::{DeployTokenCommand, DeployTokenCreate, Names},
     client::{Client, random, unexpected},
+    cmd::{Session, cluster::manager},
     exit::{Code, Failure},
     output::{self, age, rows},
 };
@@ -31,7 +32,7 @@ pub async fn run(session: &Session, command: DeployTokenCommand) -> Result<Code,
             session.list(&flags, &views, name, || rows::deploy_tokens(&views, age::now()))?;
         }
         DeployTokenCommand::Rm(Names { names }) => {
-            super::remove(session, &session.client()?, &names, Request::RemoveDeployToken).await?;
+            crate::cmd::remove(session, &session.client()?, &names, Request::RemoveDeployToken).await?;
         }
     }
     Ok(Code::DONE)
@@ -80,7 +81,7 @@ async fn create(session: &Session, flags: DeployTokenCreate) -> Result<(), Failu
 }
 
 /// Says that the service is not there yet, if so: its name may be wrong.
-pub(super) async fn warn_without(client: &Client, service: &str) {
+pub(in crate::cmd) async fn warn_without(client: &Client, service: &str) {
     let found = client.call(Request::GetService(service.to_owned())).await;
     if found.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
         output::warn(format!("there is no service {service} yet"));

@@ -2,9 +2,9 @@
 
 use model::request::{Preview, PreviewedMove, Request, TaskFilter, TaskRow};
 
-use super::Session;
 use crate::{
     args::Rebalance,
+    cmd::Session,
     exit::{Code, Failure},
     output::{self, event::task_name, progress::Progress, table::Table},
     wait,

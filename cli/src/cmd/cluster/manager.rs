@@ -6,10 +6,11 @@ use model::{
     request::{JoinerView, MemberStatus, NodeView, Request},
 };
 
-use super::{Session, context, network};
+use super::context;
 use crate::{
     args::{ManagerCommand, SwitchArg},
     client::Client,
+    cmd::{Session, network},
     exit::{Code, Failure},
     output::{self, age, rows},
 };

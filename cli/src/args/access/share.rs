@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use model::access::{UserRole, share::Resource};
 
-use super::ListFlags;
+use crate::args::ListFlags;
 
 /// `share …`
 #[derive(Debug, Subcommand)]

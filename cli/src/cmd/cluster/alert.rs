@@ -10,9 +10,9 @@ use model::{
     service::item::ItemKind,
 };
 
-use super::{Session, certificates, delete};
 use crate::{
     args::{AlertCommand, AlertSet, Names},
+    cmd::{Session, certificates, delete},
     exit::{Code, Failure},
     output::{self, age, table::Table},
 };

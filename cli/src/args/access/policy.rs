@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{ListFlags, Names, SwitchArg};
+use crate::args::{ListFlags, Names, SwitchArg};
 use clap::{Args, Subcommand};
 use model::{
     access::UserRole,

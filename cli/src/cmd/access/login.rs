@@ -11,10 +11,10 @@ use model::{
 use pki::{CaCertificate, Fingerprint, KeyAndCsr, LeafCertificate};
 use rpc::tls::with_port;
 
-use super::Session;
 use crate::{
     args::{Login, Logout},
     client::{Client, unexpected},
+    cmd::Session,
     context::{Context, Contexts},
     exit::{Code, Failure},
     oidc,

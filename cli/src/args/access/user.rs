@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use model::access::{UserRole, Verb};
 
-use super::ListFlags;
+use crate::args::ListFlags;
 
 /// `user …`
 #[derive(Debug, Subcommand)]
