@@ -7,7 +7,10 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use model::{id::MemberId, request::ApiError};
 use telemetry::{Secret, output, say};
 
-use crate::{init, join, keyring::Lock, membership, recover, restore, run, unlock};
+use crate::{
+    cmd::{init, join, membership, recover, restore, run, unlock},
+    keyring::Lock,
+};
 
 /// Where a manager keeps its data unless told otherwise.
 const DEFAULT_DIR: &str = "/var/lib/orch-manager";

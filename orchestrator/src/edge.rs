@@ -9,7 +9,7 @@ use model::{
 };
 use pki::{CaCertificate, CertificateError, ClusterCa, DeployToken, Holder};
 
-use crate::api::bearer::REFUSED;
+use crate::grpc::bearer::REFUSED;
 
 /// Turns the bearer of a join token's secret into [`Identity::Joiner`], and blanks the secret.
 ///

@@ -12,10 +12,10 @@
 
 mod acme;
 mod alerts;
-mod api;
 mod args;
 mod backup;
 mod client;
+mod cmd;
 mod config;
 mod context;
 mod core_loop;
@@ -23,32 +23,24 @@ mod dir;
 mod docker;
 mod edge;
 mod entropy;
+mod grpc;
 mod http;
-mod init;
 mod inputs;
 mod issuers;
-mod join;
 mod keyring;
 mod login;
-mod membership;
 mod metrics;
 mod overview;
 mod peers;
-mod reach;
-mod recover;
 mod registry;
 mod rejections;
 mod renewal;
-mod replace;
 mod rest;
-mod restore;
 mod router;
-mod run;
 mod shared;
 mod storage;
 mod streams;
 mod ui;
-mod unlock;
 
 use std::process::ExitCode;
 

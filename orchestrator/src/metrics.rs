@@ -1,6 +1,6 @@
 //! `/metrics`, in the format of Prometheus: what the cluster wants and has, release by release and node by node, and how this manager is.
 //!
-//! What comes from the state is written anew for each scrape; only what happens is counted meanwhile ([`crate::api::metrics`]). A value that is 0 is
+//! What comes from the state is written anew for each scrape; only what happens is counted meanwhile ([`crate::grpc::metrics`]). A value that is 0 is
 //! there, so that a rule can tell it from a cluster that does not answer.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};

@@ -30,8 +30,8 @@ use tonic::{Status, service::Routes};
 use tower::ServiceExt as _;
 
 use crate::{
-    api::control::Control,
     docker,
+    grpc::control::Control,
     http::{Caller, Refusal},
     metrics, rest, ui,
 };

@@ -1,5 +1,5 @@
 //! Work on volumes that a manager attends: what the shells of the manager and of the agents do for
-//! it (`orchestrator/src/api/control/exec.rs`, `agent/src/exec`).
+//! it (`orchestrator/src/grpc/control/exec.rs`, `agent/src/exec`).
 //!
 //! Work takes effect at one moment, some time after it began. An agent that was paused or cut off
 //! meanwhile may do it although nobody waits for it any more, and its end may reach the leader late

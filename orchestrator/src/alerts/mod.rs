@@ -36,7 +36,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    api::control::Control,
+    grpc::control::Control,
     http::Caller,
     inputs::{Class, Input},
     overview,

@@ -27,7 +27,7 @@ use tokio::{
 use tokio_stream::StreamExt as _;
 
 use crate::{
-    api::control::Control,
+    grpc::control::Control,
     http::Caller,
     inputs::{Class, Input},
 };

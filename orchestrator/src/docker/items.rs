@@ -30,7 +30,7 @@ use super::{
     query::Params,
     spec, time,
 };
-use crate::{api::control::Control, http::Caller};
+use crate::{grpc::control::Control, http::Caller};
 
 /// The calls of a kind.
 pub fn routes(path: &str, kind: ItemKind) -> Router<Arc<Control>> {

@@ -48,7 +48,7 @@ use tokio::{sync::Mutex, time::Instant};
 use tower::ServiceExt as _;
 
 use crate::{
-    api::control::Control,
+    grpc::control::Control,
     http::{Caller, unexpected},
 };
 

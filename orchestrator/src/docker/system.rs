@@ -15,7 +15,7 @@ use super::{
     nodes::{self, Machine},
     time,
 };
-use crate::{api::control::Control, http::Caller};
+use crate::{grpc::control::Control, http::Caller};
 
 /// Ended tasks that are shown of each slot, about.
 const HISTORY: u64 = 5;

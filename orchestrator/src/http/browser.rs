@@ -12,8 +12,8 @@ use rpc::identity::Peer;
 
 use super::Caller;
 use crate::{
-    api::control::{Asker, Control},
     entropy,
+    grpc::control::{Asker, Control},
 };
 
 /// How often an open stream checks that its session has not ended.

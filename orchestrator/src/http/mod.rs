@@ -36,7 +36,7 @@ use rpc::identity::Peer;
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::api::{
+use crate::grpc::{
     MAX_CALL,
     bounds::SMALL_CALL,
     control::{Asker, Control},

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use crate::{
-    api::control::Control,
+    grpc::control::Control,
     http::{Caller, Refusal, Viewer, unexpected},
     overview,
 };

@@ -36,7 +36,7 @@ use tonic::{Request, Status};
 
 use self::{bounds::Bounds, weights::Weights};
 use crate::{
-    api::{metrics::Metrics, rounds::Rounds},
+    grpc::{metrics::Metrics, rounds::Rounds},
     inputs::Inputs,
     rejections::Refused,
     shared::Shared,

@@ -32,23 +32,25 @@ use tower::util::MapRequestLayer;
 
 use crate::{
     alerts,
-    api::{
-        Context, MAX_CALL, agents::Agents, control::Control, forward::Forwarder, peers::Peers as PeersApi,
-    },
-    backup::schedule::{self, Schedule},
+    backup::{schedule, schedule::Schedule},
+    cmd::{replace, unlock},
     config::{FileConfig, listen_for},
     core_loop::{CoreLoop, Cutter, Ended, Parts},
     dir::{DataDir, Identity, Seed},
     docker, entropy,
+    grpc::{
+        Context, MAX_CALL, agents::Agents, control::Control, forward::Forwarder, peers::Peers as PeersApi,
+    },
     inputs::{Class, Input, Inputs},
     peers::Peers,
-    rejections::{self, Rejections},
+    rejections,
+    rejections::Rejections,
     renewal::Renewal,
-    replace, router,
+    router,
     shared::{MAX_MESSAGE, Shared, now},
-    storage::{self, Storage, Written},
+    storage,
+    storage::{Storage, Written},
     streams::{Execs, LogStreams, Streams},
-    unlock,
 };
 
 /// A removed identity's connections are cut after so long: the answer to its own `leave` has to arrive. Whatever it asks

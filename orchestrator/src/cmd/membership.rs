@@ -12,8 +12,8 @@ use telemetry::say;
 
 use crate::{
     client,
+    cmd::unlock,
     dir::{DataDir, Identity},
-    unlock,
 };
 
 /// Takes this manager out of the cluster. Its process ends by itself once it hears of it.

@@ -18,12 +18,13 @@ use seal::Keyring;
 use telemetry::say;
 
 use crate::{
+    cmd::unlock,
     config::FileConfig,
     core_loop::CERTIFICATE_LIFE,
     dir::{DataDir, Identity as MemberIdentity},
     entropy,
     shared::now,
-    storage, unlock,
+    storage,
 };
 
 /// Serial numbers of certificates made here: far above those that the log counts, apart from those of init.

@@ -15,9 +15,10 @@ use tokio::net::TcpListener;
 
 use crate::{
     client,
+    cmd::reach,
     config::{listen_for, set_listen},
     dir::{DataDir, Identity, Pems, Seed},
-    entropy, reach, storage,
+    entropy, storage,
 };
 
 /// Between two questions whether an administrator has approved.

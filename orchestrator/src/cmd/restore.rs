@@ -20,13 +20,16 @@ use zeroize::Zeroizing;
 
 use crate::{
     backup::local,
+    cmd::{
+        recover::{certify, say_next_step},
+        unlock,
+    },
     config::set_listen,
     dir::{DataDir, Identity, Pems},
-    entropy,
-    keyring::{self, Found},
-    recover::{certify, say_next_step},
+    entropy, keyring,
+    keyring::Found,
     shared::now,
-    storage, unlock,
+    storage,
 };
 
 /// A manager that is there answers within this time.

@@ -323,7 +323,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        api::{Context, bounds::Bounds, forward::Forwarder},
+        grpc::{Context, bounds::Bounds, forward::Forwarder},
         inputs::{Input, Inputs},
         shared::{Shared, Standing},
         streams::Streams,
