@@ -124,7 +124,7 @@ impl Refusals {
 /// The part that records refusals in the audit log.
 #[derive(Default)]
 pub(crate) struct Audit {
-    pub(crate) refusals: Refusals,
+    refusals: Refusals,
 }
 
 impl Audit {

@@ -8,8 +8,8 @@
 //! nothing moves. Committed entries are applied first, then the leader works on the resulting
 //! state, and its proposals go back to consensus. No step waits for a timer if it can run at once.
 
-pub(crate) mod entries;
-pub(crate) mod inputs;
+mod entries;
+mod inputs;
 pub(crate) mod status;
 
 use std::time::Duration;
@@ -41,20 +41,20 @@ const STALL: Duration = Duration::from_millis(100);
 
 /// One manager.
 pub struct Manager {
-    pub(crate) effects: Effects,
-    pub(crate) raft: Raft,
-    pub(crate) audit: Audit,
-    pub(crate) pki: Pki,
-    pub(crate) members: Members,
-    pub(crate) auth: Auth,
-    pub(crate) agents: Agents,
-    pub(crate) scheduler: Scheduler,
-    pub(crate) images: Images,
-    pub(crate) routing: Routing,
-    pub(crate) volumes: Volumes,
-    pub(crate) api: Api,
+    effects: Effects,
+    raft: Raft,
+    audit: Audit,
+    pki: Pki,
+    members: Members,
+    auth: Auth,
+    agents: Agents,
+    scheduler: Scheduler,
+    images: Images,
+    routing: Routing,
+    volumes: Volumes,
+    api: Api,
     /// Inputs were taken since [`Manager::settle`] ran.
-    pub(crate) unsettled: bool,
+    unsettled: bool,
 }
 
 impl Manager {
@@ -346,7 +346,7 @@ impl Manager {
     }
 
     /// Calls the API part with all the others.
-    pub(crate) fn with_parts<T>(&mut self, call: impl FnOnce(&mut Api, &mut Parts<'_>) -> T) -> T {
+    fn with_parts<T>(&mut self, call: impl FnOnce(&mut Api, &mut Parts<'_>) -> T) -> T {
         let Self { effects, raft, audit, pki, members, auth, agents, images, routing, volumes, api, .. } =
             self;
         call(api, &mut Parts { raft, effects, audit, pki, members, auth, agents, images, routing, volumes })

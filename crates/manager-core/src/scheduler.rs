@@ -28,19 +28,19 @@ const AFTER_REJECTION: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Scheduler {
-    pub(crate) lead: Option<Lead>,
+    lead: Option<Lead>,
 }
 
 /// State that only a leader has.
-pub(crate) struct Lead {
-    pub(crate) control: Control,
+struct Lead {
+    control: Control,
     /// A batch of decisions is proposed and not applied yet.
-    pub(crate) deciding: bool,
+    deciding: bool,
     /// Something changed since the last decision.
-    pub(crate) stale: bool,
-    pub(crate) decide_at: Option<Instant>,
+    stale: bool,
+    decide_at: Option<Instant>,
     /// A restore is pending, or the first decisions after it are not applied yet.
-    pub(crate) is_resuming: bool,
+    is_resuming: bool,
 }
 
 impl Scheduler {

@@ -11,7 +11,7 @@ const FIXED: usize = 512;
 const ID: usize = 9;
 
 /// The encoded size of an assignment without its container, rounded up.
-pub(crate) fn size_beside_container(assignment: &Assignment) -> usize {
+pub(super) fn size_beside_container(assignment: &Assignment) -> usize {
     let pin = match &assignment.pin {
         Some(ImagePin::Digest(text) | ImagePin::LocalId(text)) => text.len(),
         None => 0,

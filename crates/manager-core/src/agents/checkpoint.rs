@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     /// The state's last restore.
-    pub(crate) restored: Option<ClusterTime>,
+    pub(super) restored: Option<ClusterTime>,
     revision: Revision,
     at: ClusterTime,
 }
@@ -64,7 +64,7 @@ pub(crate) struct Sent {
 
 impl Issuer {
     /// The authority or a credential may have changed.
-    pub(crate) fn invalidate(&mut self) {
+    pub(super) fn invalidate(&mut self) {
         self.key = None;
     }
 
@@ -103,7 +103,7 @@ impl Issuer {
 impl Agents {
     /// The parts of the current checkpoint that a session has not been sent. None during a pending
     /// restore: the next leader needs the nodes' old checkpoints too.
-    pub(crate) fn next_checkpoint(&mut self, store: &Store, pki: &Pki, connection: u64) -> Checkpoint {
+    pub(super) fn next_checkpoint(&mut self, store: &Store, pki: &Pki, connection: u64) -> Checkpoint {
         if self.is_restore_pending(store) {
             return Checkpoint::default();
         }
@@ -124,7 +124,7 @@ impl Agents {
 
 /// Derived from the CA's key and not from a data key, which the lost history may have rotated.
 /// After a CA rotation nodes do not connect to older managers at all.
-pub(crate) fn checkpoint_key(store: &Store, pki: &Pki) -> Option<Clear> {
+pub(super) fn checkpoint_key(store: &Store, pki: &Pki) -> Option<Clear> {
     pki.authority_key(store).ok().map(|key| seal::derived(key.reveal(), "node checkpoints"))
 }
 

@@ -10,16 +10,16 @@ use crate::{
 };
 
 /// So far a clock may be off: the network and a busy machine take their time, and logs are compared by people.
-pub(crate) const CLOCK_OFF: Duration = Duration::from_secs(30);
+pub(super) const CLOCK_OFF: Duration = Duration::from_secs(30);
 
 /// A cluster's time that is off by less is right again within the hour.
-pub(crate) const TIME_OFF: Duration = Duration::from_secs(6 * 60);
+pub(super) const TIME_OFF: Duration = Duration::from_secs(6 * 60);
 
 /// By how much a clock is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClockError {
-    pub(crate) off: Duration,
-    pub(crate) is_ahead: bool,
+    pub(super) off: Duration,
+    pub(super) is_ahead: bool,
 }
 
 impl ClockError {
@@ -32,7 +32,7 @@ impl ClockError {
 
 impl Agents {
     /// Compares a node's clock with that of this machine.
-    pub(crate) fn note_clock(&mut self, raft: &Raft, connection: u64, clock: Option<WallTime>) {
+    pub(super) fn note_clock(&mut self, raft: &Raft, connection: u64, clock: Option<WallTime>) {
         let (own, now) = (raft.now().wall, raft.now().mono);
         let session = self.sessions.by_connection.get_mut(&connection);
         let Some((session, clock)) = session.zip(clock) else { return };

@@ -38,12 +38,12 @@ pub(crate) struct Dirty {
 }
 
 impl Dirty {
-    pub(crate) fn mark_node(&mut self, node: NodeId) {
+    pub(super) fn mark_node(&mut self, node: NodeId) {
         self.nodes.insert(node);
         self.tasks.entry(node).or_default();
     }
 
-    pub(crate) fn mark_task(&mut self, task: TaskId, node: Option<NodeId>) {
+    pub(super) fn mark_task(&mut self, task: TaskId, node: Option<NodeId>) {
         if let Some(node) = node {
             self.tasks.entry(node).or_default().insert(task);
         }

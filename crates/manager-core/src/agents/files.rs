@@ -40,7 +40,7 @@ impl From<SealError> for Lack {
     }
 }
 
-pub(crate) fn on_file_wish(
+pub(super) fn on_file_wish(
     raft: &Raft,
     effects: &mut Effects,
     pki: &Pki,
@@ -63,7 +63,7 @@ pub(crate) fn on_file_wish(
 }
 
 /// What another node serves, or nobody any more, a node hears nothing about.
-pub(crate) fn on_certificate_wish(
+pub(super) fn on_certificate_wish(
     raft: &Raft,
     effects: &mut Effects,
     pki: &Pki,

@@ -25,7 +25,7 @@ use crate::{
 
 /// For so long a question to several nodes waits for the last one, which may have died with the
 /// leader.
-pub(crate) const LAST_NODE_CONNECTS: Duration = Duration::from_secs(3);
+pub(super) const LAST_NODE_CONNECTS: Duration = Duration::from_secs(3);
 
 /// For so long work waits for an agent that may be restarting. Less than clients ask again, so that
 /// they hear a refusal if it stays away.

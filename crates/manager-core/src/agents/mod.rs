@@ -2,18 +2,18 @@
 //! told to run.
 
 pub(crate) mod batches;
-pub(crate) mod checkpoint;
+mod checkpoint;
 pub(crate) mod clock_skew;
 pub(crate) mod dispatch;
 pub(crate) mod files;
-pub(crate) mod leases;
-pub(crate) mod liveness;
-pub(crate) mod reports;
-pub(crate) mod restore_credentials;
-pub(crate) mod restore_differences;
+mod leases;
+mod liveness;
+mod reports;
+mod restore_credentials;
+mod restore_differences;
 pub(crate) mod restore_guard;
-pub(crate) mod restore_homes;
-pub(crate) mod session;
+mod restore_homes;
+mod session;
 pub(crate) mod volume_copies;
 
 use std::{
@@ -43,26 +43,26 @@ use crate::{
 
 #[derive(Default)]
 pub(crate) struct Agents {
-    pub(crate) sessions: Sessions,
-    pub(crate) leases: Leases,
-    pub(crate) lead: Option<Lead>,
+    sessions: Sessions,
+    leases: Leases,
+    lead: Option<Lead>,
 }
 
 /// State that only a leader has.
-pub(crate) struct Lead {
-    pub(crate) liveness: Liveness,
-    pub(crate) dirty: Dirty,
+struct Lead {
+    liveness: Liveness,
+    dirty: Dirty,
     /// Containers of templates, shared by all assignments that carry them.
-    pub(crate) containers: BTreeMap<(ServiceId, TemplateVersion), Shared>,
+    containers: BTreeMap<(ServiceId, TemplateVersion), Shared>,
     /// Counts the sessions of this term; part of every fence.
-    pub(crate) session: u64,
+    session: u64,
     /// Nodes whose silence is being recorded.
-    pub(crate) downing: BTreeSet<NodeId>,
-    pub(crate) restore: RestoreGuard,
+    downing: BTreeSet<NodeId>,
+    restore: RestoreGuard,
     /// A node has connected that has had no session since a restore or recovery.
-    pub(crate) is_recovered: bool,
+    is_recovered: bool,
     /// Volumes that a client has asked to remove. Their absence is no loss.
-    pub(crate) requested_removals: BTreeSet<String>,
+    requested_removals: BTreeSet<String>,
 }
 
 impl Agents {

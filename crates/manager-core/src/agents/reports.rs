@@ -45,7 +45,7 @@ fn bytes_of(observed: &Observed) -> usize {
 
 impl Agents {
     /// A message of a welcome agent.
-    pub(crate) fn on_session_message(
+    pub(super) fn on_session_message(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -101,7 +101,7 @@ impl Agents {
     }
 
     /// Keeps what is new of a node's own tasks.
-    pub(crate) fn take_reports(
+    pub(super) fn take_reports(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -151,7 +151,7 @@ impl Agents {
     }
 
     /// Returns an agent's facts as they go into the log, and notes the volumes that its node has lost.
-    pub(crate) fn facts_to_record(
+    pub(super) fn facts_to_record(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -217,7 +217,7 @@ impl Agents {
     }
 
     /// Tells the control loop when nothing that a node has reported is missing in the state.
-    pub(crate) fn note_heard(&self, effects: &mut Effects, connection: u64) {
+    pub(super) fn note_heard(&self, effects: &mut Effects, connection: u64) {
         if let Some(session) = self.sessions.by_connection.get(&connection)
             && matches!(session.state, State::Open(_))
             && session.reports.is_empty()

@@ -54,14 +54,14 @@ impl CredentialList {
         }
     }
 
-    pub(crate) fn has_same_entries(&self, other: &Self) -> bool {
+    pub(super) fn has_same_entries(&self, other: &Self) -> bool {
         (&self.valid, &self.removed_nodes, &self.blocked_logins, self.init_revoked)
             == (&other.valid, &other.removed_nodes, &other.blocked_logins, other.init_revoked)
     }
 
     /// Commands that revoke what `store` accepts although it was invalid when this list was made.
     /// Empty if `store` descends from the list's state. A user who lost a role is disabled too.
-    pub(crate) fn revocations(&self, store: &Store) -> Vec<Command> {
+    pub(super) fn revocations(&self, store: &Store) -> Vec<Command> {
         let is_revoked = |changed: ClusterTime, print: u64| changed < self.at && !self.valid.contains(&print);
         let users = local_users(store)
             .filter(|user| user_fingerprints(user).any(|print| is_revoked(user.changed, print)))
@@ -83,7 +83,7 @@ impl CredentialList {
     }
 
     /// Commands that disable the directory users who were disabled when this list was made.
-    pub(crate) fn login_blocks(&self, store: &Store, mut next_id: impl FnMut() -> u64) -> Vec<Command> {
+    pub(super) fn login_blocks(&self, store: &Store, mut next_id: impl FnMut() -> u64) -> Vec<Command> {
         let block = |(method, name): &(String, String)| {
             store.login_method(method)?;
             match store.users().iter().find(|user| user.spec.name == *name) {
@@ -100,14 +100,14 @@ impl CredentialList {
 }
 
 /// Whether the state accepts a credential that the lost history may have revoked.
-pub(crate) fn has_any(store: &Store) -> bool {
+pub(super) fn has_any(store: &Store) -> bool {
     local_users(store).next().is_some()
         || !(store.deploy_tokens().is_empty()
             && store.bindings().is_empty()
             && store.login_methods().is_empty())
 }
 
-pub(crate) fn unchecked_message() -> Message {
+pub(super) fn unchecked_message() -> Message {
     message!(CredentialsUnchecked { command: CONFIRM_COMMAND })
 }
 

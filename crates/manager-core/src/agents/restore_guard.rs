@@ -42,11 +42,11 @@ use crate::{
 /// What the leader remembers about checkpoints and a pending restore.
 #[derive(Default)]
 pub(crate) struct RestoreGuard {
-    pub(crate) issuer: Issuer,
+    pub(super) issuer: Issuer,
     /// A node has proven a newer state, and the log does not record that yet.
     is_detected: bool,
     /// What the nodes ran when they connected during a pending restore.
-    pub(crate) reports: BTreeMap<NodeId, NodeReport>,
+    pub(super) reports: BTreeMap<NodeId, NodeReport>,
 }
 
 impl Agents {
@@ -57,7 +57,7 @@ impl Agents {
 
     /// Compares a connecting node's checkpoint with the state. Returns false if the session has to
     /// wait until the log records a restore.
-    pub(crate) fn check_checkpoint(
+    pub(super) fn check_checkpoint(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,

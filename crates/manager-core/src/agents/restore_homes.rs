@@ -30,7 +30,7 @@ impl Agents {
     /// A node has a volume whose one writer the state knows elsewhere, and it did not have it at
     /// the backup, or got a replica for it since: it was moved, or has failed over. Its old home
     /// must not be believed.
-    pub(crate) fn doubt_homes(&mut self, store: &Store, effects: &mut Effects, node: NodeId, hello: &Hello) {
+    pub(super) fn doubt_homes(&mut self, store: &Store, effects: &mut Effects, node: NodeId, hello: &Hello) {
         if !hello.is_from_before {
             return;
         }
@@ -82,13 +82,13 @@ impl Agents {
 }
 
 /// Whether an agent with this fence has had no session since a recovery.
-pub(crate) fn is_from_before(raft: &Raft, fence: Option<Fence>) -> bool {
+pub(super) fn is_from_before(raft: &Raft, fence: Option<Fence>) -> bool {
     fence.is_some_and(|fence| fence.term.saturating_add(TERM_GAP / 2) < raft.node().term())
 }
 
 /// Whether the state has a task begun that the node has forgotten since. It counts attempts
 /// from the start, and its reports would be taken for old ones.
-pub(crate) fn has_forgotten_tasks(store: &Store, node: &Node, hello: &Hello) -> bool {
+pub(super) fn has_forgotten_tasks(store: &Store, node: &Node, hello: &Hello) -> bool {
     let is_begun = |task: &&Task| task.observed.attempt > 0 && !task.observed.state.is_terminal();
     let mut begun = store.tasks_on_node(node.id).filter(is_begun);
     hello.is_from_before && begun.any(|task| hello.reports.iter().all(|report| report.task != task.id))

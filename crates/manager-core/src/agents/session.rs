@@ -76,31 +76,31 @@ const REGISTRATION_TIME: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub(crate) struct Hello {
     protocol: u32,
-    pub(crate) facts: Facts,
-    pub(crate) fence: Option<Fence>,
-    pub(crate) hash: u64,
+    pub(super) facts: Facts,
+    pub(super) fence: Option<Fence>,
+    pub(super) hash: u64,
     incarnation: Option<Incarnation>,
-    pub(crate) reports: Vec<TaskReport>,
+    pub(super) reports: Vec<TaskReport>,
     run: u64,
-    pub(crate) writers: Vec<(TaskId, String)>,
-    pub(crate) checkpoint: Box<Checkpoint>,
-    pub(crate) running: Vec<RunningTask>,
+    pub(super) writers: Vec<(TaskId, String)>,
+    pub(super) checkpoint: Box<Checkpoint>,
+    pub(super) running: Vec<RunningTask>,
     /// The agent has had no session since the last restore. Derived by the leader.
-    pub(crate) is_from_before: bool,
+    pub(super) is_from_before: bool,
 }
 
 /// A session in which assignments flow.
 #[derive(Debug, Clone)]
 pub(crate) struct Open {
-    pub(crate) fence: Fence,
-    pub(crate) sent: Sent,
+    pub(super) fence: Fence,
+    pub(super) sent: Sent,
     /// The hash that the agent offered: if it is that of the whole set, nothing needs to be sent.
-    pub(crate) offered: Option<u64>,
+    pub(super) offered: Option<u64>,
     /// The next set is a whole one.
-    pub(crate) whole: bool,
-    pub(crate) checkpoint: checkpoint::Sent,
+    pub(super) whole: bool,
+    pub(super) checkpoint: checkpoint::Sent,
     /// The time between two beats that it was asked for.
-    pub(crate) heartbeat: Duration,
+    pub(super) heartbeat: Duration,
 }
 
 pub(crate) enum State {
@@ -118,32 +118,32 @@ pub(crate) enum State {
 
 /// One connection of one agent.
 pub(crate) struct Session {
-    pub(crate) node: NodeId,
-    pub(crate) state: State,
+    pub(super) node: NodeId,
+    pub(super) state: State,
     /// Tasks that the agent itself has spoken of: it knows how they ended.
-    pub(crate) known: BTreeSet<TaskId>,
+    pub(super) known: BTreeSet<TaskId>,
     /// Transitions that are not in the log yet, folded per task.
-    pub(crate) reports: BTreeMap<TaskId, Observed>,
+    pub(super) reports: BTreeMap<TaskId, Observed>,
     /// Reports that were logged without their storage, because the managers' versions differ.
-    pub(crate) withheld: BTreeMap<TaskId, Observed>,
-    pub(crate) observing: bool,
-    pub(crate) facts: Option<Facts>,
-    pub(crate) recording: bool,
+    pub(super) withheld: BTreeMap<TaskId, Observed>,
+    pub(super) observing: bool,
+    pub(super) facts: Option<Facts>,
+    pub(super) recording: bool,
     last_facts: Facts,
     again: bool,
     run: u64,
     /// How wrong the node's clock is, where it is, and since when.
-    pub(crate) clock: Option<(ClockError, Instant)>,
+    pub(super) clock: Option<(ClockError, Instant)>,
 }
 
 impl Session {
     /// What the node registers with when it has to register again.
-    pub(crate) fn set_facts(&mut self, facts: Facts) {
+    pub(super) fn set_facts(&mut self, facts: Facts) {
         self.last_facts = facts;
     }
 
     /// The newest facts that the agent has sent, which may not be in the log yet.
-    pub(crate) fn latest_facts(&self) -> &Facts {
+    pub(super) fn latest_facts(&self) -> &Facts {
         self.facts.as_ref().unwrap_or(&self.last_facts)
     }
 }
@@ -165,21 +165,21 @@ pub(crate) struct Double {
 /// All connections of agents.
 #[derive(Default)]
 pub(crate) struct Sessions {
-    pub(crate) by_connection: BTreeMap<u64, Session>,
-    pub(crate) by_node: BTreeMap<NodeId, u64>,
+    pub(super) by_connection: BTreeMap<u64, Session>,
+    pub(super) by_node: BTreeMap<NodeId, u64>,
     /// Connections with something to record.
-    pub(crate) reporting: BTreeSet<u64>,
+    pub(super) reporting: BTreeSet<u64>,
     /// Connections with [withheld](Session::withheld) reports.
-    pub(crate) withholding: BTreeSet<u64>,
+    pub(super) withholding: BTreeSet<u64>,
     /// [`Facts::volumes_with_options`] that are recorded once all managers run one release.
-    pub(crate) withheld_volume_options: BTreeMap<NodeId, BTreeSet<String>>,
+    pub(super) withheld_volume_options: BTreeMap<NodeId, BTreeSet<String>>,
     silent_until: BTreeSet<(Instant, u64)>,
     rivals: BTreeMap<NodeId, Rival>,
     doubles: BTreeMap<NodeId, Double>,
     /// How often each node registered, since when.
     registrations: BTreeMap<NodeId, (u32, Instant)>,
     /// The list of managers changed: agents are told.
-    pub(crate) managers_changed: bool,
+    pub(super) managers_changed: bool,
 }
 
 impl Sessions {
@@ -472,7 +472,7 @@ impl Agents {
     }
 
     /// The older agent is there: the newcomer is another machine.
-    pub(crate) fn refuse_rival(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, node: NodeId) {
+    pub(super) fn refuse_rival(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, node: NodeId) {
         let Some(Rival { connection, .. }) = self.sessions.rivals.remove(&node) else { return };
         let Some(session) = self.sessions.by_connection.get(&connection) else { return };
         let State::Doubted(hello) = &session.state else { return };
@@ -582,7 +582,7 @@ impl Agents {
     }
 
     /// A connected node that the state has as down: recorded as up once more.
-    pub(crate) fn register_again(&mut self, effects: &mut Effects, node: NodeId) {
+    pub(super) fn register_again(&mut self, effects: &mut Effects, node: NodeId) {
         let Some((_, session)) = self.sessions.of_node(node) else { return };
         let State::Open(open) = &session.state else { return };
         if std::mem::replace(&mut session.again, true) {
@@ -697,7 +697,7 @@ impl Agents {
     }
 
     /// The lead ended: every agent is sent to the next one.
-    pub(crate) fn end_sessions(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
+    pub(super) fn end_sessions(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki) {
         self.sessions.rivals.clear();
         let connections: Vec<u64> = self.sessions.by_connection.keys().copied().collect();
         for connection in connections {
@@ -713,7 +713,7 @@ impl Agents {
         effects.act(Action::Revoked(vec![Identity::Node(node)]));
     }
 
-    pub(crate) fn close_silent(
+    pub(super) fn close_silent(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -749,7 +749,7 @@ impl Agents {
     }
 
     /// Ends a connection from our side: no `AgentClosed` is needed.
-    pub(crate) fn drop_session(
+    pub(super) fn drop_session(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,

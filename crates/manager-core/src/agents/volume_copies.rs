@@ -32,7 +32,7 @@ fn note(volume: &str, node: NodeId, state: Option<CopyState>) -> Command {
 
 impl Agents {
     /// Compares a node's new list of volumes with its previous one.
-    pub(crate) fn note_copies_in_facts(
+    pub(super) fn note_copies_in_facts(
         &self,
         raft: &Raft,
         effects: &mut Effects,
@@ -68,7 +68,7 @@ impl Agents {
 
     /// A container that runs uses up a confirmation. One that has run proves a loss even if the
     /// volume was created and removed while no manager was listening.
-    pub(crate) fn note_copies_in_reports(
+    pub(super) fn note_copies_in_reports(
         &self,
         raft: &Raft,
         effects: &mut Effects,
@@ -117,7 +117,7 @@ impl Agents {
 
     /// A node no longer has a volume, by a new disk or by hand. If it is the volume's home, its
     /// backups are suspended and the loss is reported.
-    pub(crate) fn note_loss(&mut self, store: &Store, effects: &mut Effects, node: NodeId, volume: String) {
+    pub(super) fn note_loss(&mut self, store: &Store, effects: &mut Effects, node: NodeId, volume: String) {
         suspend_backups_on(store, effects, node, &volume);
         let was_asked = self.lead.as_mut().is_some_and(|lead| lead.requested_removals.remove(&volume));
         if !was_asked && kept_on(store, node, &volume).is_some() {

@@ -30,7 +30,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     /// This manager writes them when it leads.
-    pub(crate) is_scheduled: bool,
+    pub(super) is_scheduled: bool,
     /// Why there is none, since when.
     problem: Option<(String, Instant)>,
     /// When other managers first and last said that they would write them.
@@ -58,7 +58,7 @@ impl Api {
     }
 
     /// Nobody but the leader writes any.
-    pub(crate) fn backups_wait(&self, raft: &Raft) -> Option<Waiting> {
+    pub(super) fn backups_wait(&self, raft: &Raft) -> Option<Waiting> {
         if !raft.is_leading() {
             return None;
         }
@@ -77,7 +77,7 @@ impl Api {
 ///
 /// # Errors
 /// This manager lacks a data key, or nothing can be recorded yet.
-pub(crate) fn note_backup(
+pub(super) fn note_backup(
     store: &Store,
     effects: &mut Effects,
     pki: &Pki,

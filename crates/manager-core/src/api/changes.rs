@@ -475,7 +475,7 @@ fn admit(
 ///
 /// # Errors
 /// It would be refused.
-pub(crate) fn command_of(
+pub(super) fn command_of(
     parts: &mut Parts<'_>,
     handle: u64,
     identity: &Identity,

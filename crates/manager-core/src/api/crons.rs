@@ -30,7 +30,7 @@ use crate::{
     volumes::changes::check_replaced_volumes,
 };
 
-pub(crate) fn set_cron(parts: &mut Parts<'_>, spec: Arc<CronSpec>) -> Result<Command, ApiError> {
+pub(super) fn set_cron(parts: &mut Parts<'_>, spec: Arc<CronSpec>) -> Result<Command, ApiError> {
     let old = parts.raft.store().cron_by_name(&spec.name).map(|cron| &*cron.spec.job);
     has_one_writer(parts.raft.store(), parts.effects, None, old, &spec.job)?;
     if old.is_none_or(|old| old.template.container.ports != spec.job.template.container.ports) {
@@ -50,12 +50,12 @@ pub(crate) fn set_cron(parts: &mut Parts<'_>, spec: Arc<CronSpec>) -> Result<Com
     Ok(Command::SetCron { id: CronId(parts.effects.next_id()), spec, next })
 }
 
-pub(crate) fn suspend_cron(parts: &mut Parts<'_>, name: &str, suspended: bool) -> Result<Command, ApiError> {
+pub(super) fn suspend_cron(parts: &mut Parts<'_>, name: &str, suspended: bool) -> Result<Command, ApiError> {
     let spec = CronSpec { suspended, ..(*find_cron(parts.raft.store(), name)?.spec).clone() };
     set_cron(parts, Arc::new(spec))
 }
 
-pub(crate) fn run_cron(store: &Store, effects: &mut Effects, name: &str) -> Result<Command, ApiError> {
+pub(super) fn run_cron(store: &Store, effects: &mut Effects, name: &str) -> Result<Command, ApiError> {
     let cron = find_cron(store, name)?;
     if cron.spec.overlap == Overlap::Forbid
         && let Some(run) = store.run_of_former_cron(cron)
@@ -67,7 +67,7 @@ pub(crate) fn run_cron(store: &Store, effects: &mut Effects, name: &str) -> Resu
     Ok(Command::RunCron { id, job: ServiceId(effects.next_id()) })
 }
 
-pub(crate) fn find_cron<'s>(store: &'s Store, name: &str) -> Result<&'s Cron, ApiError> {
+pub(super) fn find_cron<'s>(store: &'s Store, name: &str) -> Result<&'s Cron, ApiError> {
     store.cron_by_name(name).ok_or_else(|| not_found("cron", name))
 }
 

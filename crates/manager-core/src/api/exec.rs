@@ -150,7 +150,7 @@ impl Api {
 ///
 /// # Errors
 /// It may not be run, or there is no task that could.
-pub(crate) fn place_exec(
+pub(super) fn place_exec(
     parts: &Parts<'_>,
     identity: &Identity,
     of: &str,
@@ -189,7 +189,7 @@ pub(crate) fn place_exec(
 
 /// # Errors
 /// A policy forbids this work in this task.
-pub(crate) fn policies_allow(
+pub(super) fn policies_allow(
     store: &Store,
     identity: &Identity,
     task: &Task,
@@ -322,7 +322,7 @@ fn can_run_in(raft: &Raft, agents: &Agents, task: &Task, work: &Work) -> Result<
 ///
 /// # Errors
 /// Too much waits to be written.
-pub(crate) fn note_exec(effects: &mut Effects, asked: &Asked, opening: Opening) -> Result<(), ApiError> {
+pub(super) fn note_exec(effects: &mut Effects, asked: &Asked, opening: Opening) -> Result<(), ApiError> {
     let ExecPlace { label, node, .. } = &opening.place;
     let despite = opening.exec.despite_freeze.as_ref();
     let despite = despite.map_or_else(String::new, |why| format!(", despite a freeze ({why})"));
@@ -339,7 +339,7 @@ pub(crate) fn note_exec(effects: &mut Effects, asked: &Asked, opening: Opening) 
 }
 
 /// What is recorded of a command's end, by the word of the manager that carried it.
-pub(crate) fn end_of(end: ExecEnd, asked: &Asked) -> Command {
+pub(super) fn end_of(end: ExecEnd, asked: &Asked) -> Command {
     Command::Audit(vec![Note {
         who: holder(&end.who),
         origin: asked.origin.clone(),

@@ -59,7 +59,7 @@ fn versions_in(container: &ContainerSpec, kind: ItemKind) -> impl Iterator<Item 
     mounts.filter_map(|(_, mount)| Some((mount.name.as_str(), mount.version?)))
 }
 
-pub(crate) fn create_item(
+pub(super) fn create_item(
     raft: &Raft,
     pki: &mut Pki,
     spec: ItemSpec,
@@ -69,7 +69,7 @@ pub(crate) fn create_item(
     Ok(Command::CreateItem { spec, version })
 }
 
-pub(crate) fn update_item(
+pub(super) fn update_item(
     raft: &Raft,
     pki: &mut Pki,
     kind: ItemKind,
@@ -163,7 +163,7 @@ fn keeps_hosts(store: &Store, secret: &str, present: &Clear, new: &Clear) -> Res
 /// # Errors
 /// A replica on a node could not start there again once that is `changed`: a template of its
 /// names a label which the node has now.
-pub(crate) fn keeps_labels_of_templates(
+pub(super) fn keeps_labels_of_templates(
     raft: &Raft,
     pki: &Pki,
     node: &Node,
@@ -186,7 +186,7 @@ pub(crate) fn keeps_labels_of_templates(
     Err(ApiError::new(ErrorCode::Conflict, message))
 }
 
-pub(crate) fn remove_item(store: &Store, kind: ItemKind, name: String) -> Result<Command, ApiError> {
+pub(super) fn remove_item(store: &Store, kind: ItemKind, name: String) -> Result<Command, ApiError> {
     let may_return = |service: &&Service| {
         let mut ports = service.previous.iter().flat_map(|previous| &previous.ports);
         (kind == ItemKind::Secret && service.rollout.as_ref().is_some_and(Rollout::is_unfinished))
@@ -246,7 +246,7 @@ fn has_certificates(raft: &Raft, pki: &Pki, spec: &ServiceSpec) -> Result<(), Ap
 }
 
 /// The declaration with the version beside every secret and config that it mounts: the newest where it does not say one.
-pub(crate) fn with_item_versions(
+pub(super) fn with_item_versions(
     raft: &Raft,
     pki: &Pki,
     spec: Arc<ServiceSpec>,
@@ -289,14 +289,14 @@ pub(crate) fn with_item_versions(
     if problems.is_empty() { Ok(Arc::new(spec)) } else { Err(problems.into()) }
 }
 
-pub(crate) fn item_views(raft: &Raft, pki: &Pki, kind: ItemKind) -> Response {
+pub(super) fn item_views(raft: &Raft, pki: &Pki, kind: ItemKind) -> Response {
     // The managers' own are nobody's to declare: a copy of all declarations has none of them.
     let items = raft.store().items().filter(|item| item.spec.kind == kind && !is_own(&item.spec.name));
     let users = users_of_versions(raft.store(), kind);
     Response::Items(items.map(|item| item_view(raft, pki, item, &users)).collect())
 }
 
-pub(crate) fn item_with_value(
+pub(super) fn item_with_value(
     raft: &Raft,
     pki: &Pki,
     kind: ItemKind,

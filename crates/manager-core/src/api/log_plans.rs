@@ -24,10 +24,10 @@ use crate::{
 };
 
 /// Log streams of one request: more cannot be read, and each is a stream of its own.
-pub(crate) const MAX_LOG_STREAMS: usize = 256;
+pub(super) const MAX_LOG_STREAMS: usize = 256;
 
 /// Opens a stream at each agent concerned and says which.
-pub(crate) fn plan_logs(
+pub(super) fn plan_logs(
     raft: &Raft,
     effects: &mut Effects,
     agents: &Agents,
@@ -78,7 +78,7 @@ fn replaced_tasks(
 }
 
 /// Opens a stream at each agent concerned, which tells what its tasks use.
-pub(crate) fn plan_stats(
+pub(super) fn plan_stats(
     raft: &Raft,
     effects: &mut Effects,
     agents: &Agents,

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Has the agents search and says which of them cannot.
-pub(crate) fn plan_search(
+pub(super) fn plan_search(
     raft: &Raft,
     effects: &mut Effects,
     agents: &Agents,

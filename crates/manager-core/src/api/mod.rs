@@ -3,20 +3,20 @@
 
 pub(crate) mod backup;
 pub(crate) mod changes;
-pub(crate) mod crons;
-pub(crate) mod exec;
-pub(crate) mod items;
-pub(crate) mod log_plans;
-pub(crate) mod log_search;
-pub(crate) mod networks;
-pub(crate) mod nodes;
-pub(crate) mod preview;
-pub(crate) mod reads;
-pub(crate) mod releases;
+mod crons;
+mod exec;
+mod items;
+mod log_plans;
+mod log_search;
+mod networks;
+mod nodes;
+mod preview;
+mod reads;
+mod releases;
 pub(crate) mod requests;
-pub(crate) mod services;
-pub(crate) mod streams;
-pub(crate) mod watch;
+mod services;
+mod streams;
+mod watch;
 
 use model::time::Instant;
 
@@ -36,10 +36,10 @@ use crate::{
 
 #[derive(Default)]
 pub(crate) struct Api {
-    pub(crate) queries: Queries,
-    pub(crate) watchers: Watchers,
-    pub(crate) held: OpenStreams,
-    pub(crate) backups: Backups,
+    queries: Queries,
+    watchers: Watchers,
+    held: OpenStreams,
+    backups: Backups,
 }
 
 /// The parts that a request may need.

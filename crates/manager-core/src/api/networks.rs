@@ -18,7 +18,7 @@ use crate::effects::Effects;
 
 /// A new network gets the first /16 of the pool that no other has, and in which no manager
 /// or node is: nodes would take its address for a container's.
-pub(crate) fn new_network(
+pub(super) fn new_network(
     store: &Store,
     effects: &mut Effects,
     spec: NetworkSpec,
@@ -51,7 +51,7 @@ pub(crate) fn new_network(
 
 /// Its services are asked for when the entry is applied; its crons here, because old log
 /// entries must still apply without that check.
-pub(crate) fn remove_network(store: &Store, reference: &str) -> Result<Command, ApiError> {
+pub(super) fn remove_network(store: &Store, reference: &str) -> Result<Command, ApiError> {
     let network = store.resolve_network(reference)?;
     let name = &network.spec.name;
     if let Some(cron) = store.crons().find(|cron| cron.spec.job.template.container.networks.contains(name)) {

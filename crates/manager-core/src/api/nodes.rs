@@ -39,7 +39,7 @@ fn changed_spec(node: &Node, change: &NodeChange) -> NodeSpec {
     spec
 }
 
-pub(crate) fn update_node(
+pub(super) fn update_node(
     raft: &Raft,
     effects: &Effects,
     pki: &Pki,

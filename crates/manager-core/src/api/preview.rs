@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Answers what the change would do, or why it would be refused. Nothing of it is on record.
-pub(crate) fn answer_preview(parts: &mut Parts<'_>, ask: Ask, asked: &Asked) {
+pub(super) fn answer_preview(parts: &mut Parts<'_>, ask: Ask, asked: &Asked) {
     let Ask { handle, identity, request, .. } = ask;
     let allowed = authorize(parts.raft, &identity, &request)
         .and_then(|()| check_roles_settled(parts.raft.store(), parts.effects, &identity))

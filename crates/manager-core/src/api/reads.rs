@@ -32,7 +32,7 @@ use crate::{
 
 impl Api {
     /// `None`: this request is answered at once, by [`Manager::view`].
-    pub(crate) fn question_of(&self, parts: &Parts<'_>, request: &Request) -> Option<Question> {
+    pub(super) fn question_of(&self, parts: &Parts<'_>, request: &Request) -> Option<Question> {
         Some(match request {
             Request::ListServices => Question::Services,
             Request::GetService(reference) => Question::Service(reference.clone()),
@@ -128,7 +128,7 @@ impl Api {
     }
 }
 
-pub(crate) fn answer_listing(
+pub(super) fn answer_listing(
     raft: &Raft,
     effects: &mut Effects,
     handle: u64,
@@ -147,7 +147,7 @@ pub(crate) fn answer_listing(
 }
 
 /// The answer to a read, from the state as it is applied here.
-pub(crate) fn read_view(parts: &Parts<'_>, request: &Request) -> Result<Response, ApiError> {
+pub(super) fn read_view(parts: &Parts<'_>, request: &Request) -> Result<Response, ApiError> {
     Ok(match request {
         Request::List(kind) => parts.images.list_objects(parts.raft, *kind),
         Request::ListCrons => Response::Crons(parts.raft.store().crons().cloned().collect()),

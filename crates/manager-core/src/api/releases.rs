@@ -87,7 +87,7 @@ fn waits_for_freeze(raft: &Raft, service: &Service) -> bool {
 /// What comes with a declaration. If it has an image that is on trial, the trial goes on: the
 /// canaries stay, or a change of any setting would bring the image to all replicas, and the way
 /// back leads to the image before.
-pub(crate) fn note_of_update(old: &Service, next: &ServiceSpec) -> ReleaseNote {
+pub(super) fn note_of_update(old: &Service, next: &ServiceSpec) -> ReleaseNote {
     let has_image = |spec: &ServiceSpec| spec.template.container.image == old.spec.template.container.image;
     let rollout = old.rollout.as_ref().filter(|_| has_image(next) && !old.is_rolled_out());
     let holding = rollout.and_then(Rollout::holding);
@@ -103,7 +103,7 @@ pub(crate) fn note_of_update(old: &Service, next: &ServiceSpec) -> ReleaseNote {
     }
 }
 
-pub(crate) fn return_to(
+pub(super) fn return_to(
     store: &Store,
     reference: &str,
     to: Option<TemplateVersion>,
@@ -222,7 +222,7 @@ pub(crate) fn steer(
 
 /// Whether the way back from the next release may lead past the newest one, if that is not
 /// done. Not to a release with other secrets, which may have been taken away on purpose.
-pub(crate) fn may_skip(service: &Service) -> bool {
+pub(super) fn may_skip(service: &Service) -> bool {
     let container = &service.spec.template.container;
     let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.mounts_same_secrets(container);
     service.previous.as_ref().is_some_and(is_same)

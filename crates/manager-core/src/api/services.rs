@@ -25,7 +25,7 @@ const SHOWN_ID: usize = 12;
 
 /// # Errors
 /// A volume keeps its name and gets other options. Engines that have it would keep the former ones.
-pub(crate) fn keeps_options(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), ApiError> {
+pub(super) fn keeps_options(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), ApiError> {
     // For other drivers the name may be what finds the data.
     fn local_name(mount: &Mount) -> Option<&String> {
         match &mount.source {
@@ -83,7 +83,7 @@ pub(crate) fn scale(store: &Store, scales: &[(String, u32)]) -> Result<Command, 
 /// # Errors
 /// Whoever writes this name may mean another service: by its id, as long as Docker shows it, or
 /// one of its tasks.
-pub(crate) fn is_no_id(store: &Store, name: &str) -> Result<(), ApiError> {
+pub(super) fn is_no_id(store: &Store, name: &str) -> Result<(), ApiError> {
     let is_id = name.len() >= SHOWN_ID;
     let by_id = store.resolve_service(name).ok().filter(|other| is_id && other.spec.name != name);
     let task = store.resolve_task(name).ok().filter(|_| is_id || name.contains('.'));
@@ -99,7 +99,7 @@ pub(crate) fn is_no_id(store: &Store, name: &str) -> Result<(), ApiError> {
 /// # Errors
 /// A port would be a container's on some nodes and another service's on all, or is kept for a
 /// way back.
-pub(crate) fn host_ports_are_free(
+pub(super) fn host_ports_are_free(
     raft: &Raft,
     old: Option<&Service>,
     new: &ServiceSpec,
@@ -114,7 +114,7 @@ pub(crate) fn host_ports_are_free(
 
 /// # Errors
 /// Two containers would write to one volume at once, and the declaration does not say that they may.
-pub(crate) fn has_one_writer(
+pub(super) fn has_one_writer(
     store: &Store,
     effects: &Effects,
     old: Option<&Service>,
@@ -129,7 +129,7 @@ pub(crate) fn has_one_writer(
 }
 
 /// What is on its way into the log is not among the services yet.
-pub(crate) fn has_no_writer_coming(effects: &Effects, new: &ServiceSpec) -> Result<(), ApiError> {
+pub(super) fn has_no_writer_coming(effects: &Effects, new: &ServiceSpec) -> Result<(), ApiError> {
     let mounts = &new.template.container.mounts;
     for volume in mounts.iter().filter_map(Mount::exclusive_volume) {
         let writes = |purpose: &Purpose| matches!(purpose, Purpose::Declare { volumes, .. } if volumes.iter().any(|other| other == volume));
@@ -143,7 +143,7 @@ pub(crate) fn has_no_writer_coming(effects: &Effects, new: &ServiceSpec) -> Resu
 
 /// # Errors
 /// The service would wait for itself, or for a lease that its own predecessor holds.
-pub(crate) fn check_startable(store: &Store, spec: &ServiceSpec) -> Result<(), ApiError> {
+pub(super) fn check_startable(store: &Store, spec: &ServiceSpec) -> Result<(), ApiError> {
     if let Some(way) = control::needs_in_a_circle(store, spec) {
         let message = message!(DependencyCycle { name: spec.name, cycle: way.join(", ") });
         return Err(ApiError::new(ErrorCode::Invalid, message));
@@ -156,7 +156,7 @@ pub(crate) fn check_startable(store: &Store, spec: &ServiceSpec) -> Result<(), A
 }
 
 /// A declaration that names no network is in the default one of its labels.
-pub(crate) fn in_a_network(
+pub(super) fn in_a_network(
     store: &Store,
     spec: Arc<ServiceSpec>,
     old: Option<&ServiceSpec>,

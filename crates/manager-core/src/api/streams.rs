@@ -43,7 +43,7 @@ impl OpenStreams {
     }
 
     /// Tokens or users were made, changed or ended.
-    pub(crate) fn identities_changed(&mut self) {
+    pub(super) fn identities_changed(&mut self) {
         self.stale = true;
     }
 
@@ -112,7 +112,7 @@ impl Api {
         }
     }
 
-    pub(crate) fn end_stream(&mut self, effects: &mut Effects, handle: u64, error: ApiError) {
+    pub(super) fn end_stream(&mut self, effects: &mut Effects, handle: u64, error: ApiError) {
         self.held.remove(handle);
         self.watchers.remove(handle);
         effects.reply(handle, Err(error));

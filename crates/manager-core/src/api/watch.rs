@@ -51,7 +51,7 @@ pub(crate) struct Watchers {
     /// The lowest index at which a watch ends.
     ends: Option<u64>,
     /// When they are told what they have not heard yet.
-    pub(crate) due: Option<Instant>,
+    pub(super) due: Option<Instant>,
     /// Since when no leader is known, while there are watches.
     leaderless: Option<Instant>,
 }
@@ -63,7 +63,7 @@ impl Watchers {
 }
 
 impl Api {
-    pub(crate) fn begin_watch(
+    pub(super) fn begin_watch(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -164,7 +164,7 @@ impl Api {
     }
 }
 
-pub(crate) fn send_stream(raft: &Raft, effects: &mut Effects, handle: u64, response: Response, stale: bool) {
+pub(super) fn send_stream(raft: &Raft, effects: &mut Effects, handle: u64, response: Response, stale: bool) {
     let reply = Reply { response, index: raft.node().applied(), stale };
     effects.act(Action::Reply { handle, result: Ok(reply), more: true });
 }

@@ -142,7 +142,7 @@ pub(crate) fn proven(
 
 /// # Errors
 /// Unauthenticated: the token has ended. Denied: which rule, and whom to ask.
-pub(crate) fn authorize_deployer(
+pub(super) fn authorize_deployer(
     raft: &Raft,
     identity: &Identity,
     request: &Request,

@@ -327,7 +327,7 @@ impl Auth {
     }
 
     /// The lead ends: who waits asks the next leader.
-    pub(crate) fn end_logins(&mut self, effects: &mut Effects) {
+    pub(super) fn end_logins(&mut self, effects: &mut Effects) {
         let Some(lead) = &mut self.lead else { return };
         let open = std::mem::take(&mut lead.logins.open);
         for ask in open.into_values().flat_map(|open| open.asks) {

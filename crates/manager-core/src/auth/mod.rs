@@ -13,13 +13,13 @@ use crate::{auth::logins::Logins, effects::Effects};
 
 #[derive(Default)]
 pub(crate) struct Auth {
-    pub(crate) lead: Option<Lead>,
+    lead: Option<Lead>,
 }
 
 /// State that only a leader has.
 #[derive(Default)]
-pub(crate) struct Lead {
-    pub(crate) logins: Logins,
+struct Lead {
+    logins: Logins,
 }
 
 impl Auth {

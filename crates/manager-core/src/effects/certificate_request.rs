@@ -87,7 +87,7 @@ impl Issue {
 
 impl Issue {
     /// Whom the certificate names, if it is not who asked.
-    pub(crate) fn for_another(&self) -> Option<String> {
+    pub(super) fn for_another(&self) -> Option<String> {
         match &self.subject {
             Subject::Known(identity) if *identity != self.actor => {
                 Some(format!("for {}", audit::holder(identity)))

@@ -32,14 +32,14 @@ use crate::{
 
 /// The outputs of all parts.
 pub(crate) struct Effects {
-    pub(crate) member: MemberId,
-    pub(crate) rng: ChaCha8Rng,
-    pub(crate) actions: VecDeque<Action>,
-    pub(crate) signals: VecDeque<Signal>,
-    pub(crate) halted: bool,
-    pub(crate) proposals: Proposals,
-    pub(crate) requests: OpenRequests,
-    pub(crate) execs: Execs,
+    member: MemberId,
+    rng: ChaCha8Rng,
+    actions: VecDeque<Action>,
+    signals: VecDeque<Signal>,
+    halted: bool,
+    proposals: Proposals,
+    requests: OpenRequests,
+    execs: Execs,
 }
 
 /// Something that has happened in one part and concerns a part that it cannot call. The loop

@@ -141,7 +141,7 @@ impl Images {
     }
 
     /// What a node was told to fetch under this name, while its template is kept.
-    pub(crate) fn open_fetch<'s>(
+    pub(super) fn open_fetch<'s>(
         &'s self,
         store: &'s Store,
         node: NodeId,

@@ -1,10 +1,10 @@
 //! Images: what a tag means, whether it is signed, and which node may pull it from where.
 
-pub(crate) mod fetches;
+mod fetches;
 pub(crate) mod pins;
-pub(crate) mod pulls;
-pub(crate) mod registries;
-pub(crate) mod signatures;
+mod pulls;
+mod registries;
+mod signatures;
 pub(crate) mod tags;
 
 use model::{
@@ -27,16 +27,16 @@ use crate::{
 
 #[derive(Default)]
 pub(crate) struct Images {
-    pub(crate) lead: Option<Lead>,
+    lead: Option<Lead>,
 }
 
 /// State that only a leader has.
 #[derive(Default)]
-pub(crate) struct Lead {
-    pub(crate) pins: Pins,
-    pub(crate) registries: Registries,
-    pub(crate) pulls: Pulls,
-    pub(crate) fetches: Told,
+struct Lead {
+    pins: Pins,
+    registries: Registries,
+    pulls: Pulls,
+    fetches: Told,
 }
 
 impl Images {

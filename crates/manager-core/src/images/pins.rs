@@ -76,7 +76,7 @@ type Seen = BTreeMap<Arc<str>, BTreeSet<NodeId>>;
 
 impl Pins {
     /// A service changed: what it no longer has, or has the answer to, is forgotten.
-    pub(crate) fn service_changed(&mut self, id: ServiceId, store: &Store) {
+    pub(super) fn service_changed(&mut self, id: ServiceId, store: &Store) {
         let service = store.service(id);
         self.changed.extend(service.filter(|it| !it.pins.contains_key(&it.template)).map(|it| it.id));
         self.asked.retain(|(of, template), _| {
@@ -218,7 +218,7 @@ impl Images {
     }
 
     /// What a template's tag means. `begun`: what is there does not wait for the answer.
-    pub(crate) fn pin_of(
+    pub(super) fn pin_of(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -262,7 +262,7 @@ impl Images {
     /// engines with another image store than the one that was asked have another id for it. So a
     /// way back leads to the same image everywhere, whatever its tag means by now.
     /// See `tests/upstream/docker-one-archive-two-image-ids.sh`.
-    pub(crate) fn ids_of_pin(&mut self, store: &Store, key: Key, node: NodeId) -> Vec<String> {
+    pub(super) fn ids_of_pin(&mut self, store: &Store, key: Key, node: NodeId) -> Vec<String> {
         let Some(Pins { seen, seen_at, .. }) = self.lead.as_mut().map(|lead| &mut lead.pins) else {
             return Vec::new();
         };
@@ -299,7 +299,7 @@ impl Images {
     }
 
     /// The registry could not say what a tag means.
-    pub(crate) fn ask_nodes_instead(&mut self, store: &Store, agents: &mut Agents, image: &str) {
+    pub(super) fn ask_nodes_instead(&mut self, store: &Store, agents: &mut Agents, image: &str) {
         self.change_asked(store, agents, |(service, template), ask| {
             let template = store.service(*service).and_then(|service| service.template_of(*template));
             let same = template.is_some_and(|template| template.container.image == image);
@@ -469,7 +469,7 @@ impl Images {
 
 /// A node may say which contents a repository's tag has, and nothing else: not that an image which
 /// only nodes have is some registry's.
-pub(crate) fn sound(image: &str, pin: ImagePin, default: &DefaultRegistry) -> Result<ImagePin, String> {
+pub(super) fn sound(image: &str, pin: ImagePin, default: &DefaultRegistry) -> Result<ImagePin, String> {
     let complete = default.complete(image);
     let right = match &pin {
         ImagePin::Digest(text) => text.split_once('@').is_some_and(|(repository, digest)| {

@@ -45,9 +45,9 @@ const MAX_OPEN: usize = 64;
 /// Signatures are read with so many times the patience that a digest is.
 const SIGNATURES_TAKE: u32 = 2;
 /// An answer to a change is still right when its tasks are sent out; later the tag may have moved.
-pub(crate) const FRESH: Duration = Duration::from_secs(30);
+pub(super) const FRESH: Duration = Duration::from_secs(30);
 /// So long an image is not asked for again whose registry could not say what it means: the nodes are asked.
-pub(crate) const DOUBT: Duration = Duration::from_secs(30);
+pub(super) const DOUBT: Duration = Duration::from_secs(30);
 
 /// Who waits for an answer.
 pub(crate) enum Waiter {
@@ -59,36 +59,36 @@ pub(crate) enum Waiter {
 
 /// What a registry is asked about.
 pub(crate) struct Topic {
-    pub(crate) registry: RegistrySpec,
+    pub(super) registry: RegistrySpec,
     /// `None`: its login.
-    pub(crate) image: Option<String>,
+    pub(super) image: Option<String>,
     /// Who signed it is asked too.
-    pub(crate) signatures: bool,
+    pub(super) signatures: bool,
 }
 
 pub(crate) struct Open {
     /// The registry; empty where a node is asked.
-    pub(crate) host: String,
+    pub(super) host: String,
     /// The connection of the node that is asked instead of a registry.
-    pub(crate) node: Option<u64>,
-    pub(crate) image: Option<String>,
-    pub(crate) signatures: bool,
-    pub(crate) waiter: Waiter,
-    pub(crate) until: Instant,
+    pub(super) node: Option<u64>,
+    pub(super) image: Option<String>,
+    pub(super) signatures: bool,
+    pub(super) waiter: Waiter,
+    pub(super) until: Instant,
 }
 
 /// What is asked, and what was said lately.
 #[derive(Default)]
 pub(crate) struct Registries {
-    pub(crate) open: BTreeMap<u64, Open>,
+    pub(super) open: BTreeMap<u64, Open>,
     said: BTreeMap<String, RegistrySaid>,
     /// By host: since when it refuses the login for a repository that services have had images of.
     denied: BTreeMap<String, ClusterTime>,
     /// What images mean, and until when that is taken for true. A registry's answer holds for all
     /// services (`None`), a node's for the one that it was asked about.
-    pub(crate) fresh: BTreeMap<(String, Option<ServiceId>), (ImagePin, Instant)>,
+    pub(super) fresh: BTreeMap<(String, Option<ServiceId>), (ImagePin, Instant)>,
     /// Images of which nobody could say what they mean, why, and until when that is taken for true.
-    pub(crate) doubted: BTreeMap<String, (String, Instant)>,
+    pub(super) doubted: BTreeMap<String, (String, Instant)>,
     /// What was said of images' signatures, by the names that were asked for.
     findings: BTreeMap<String, (Finding, Instant)>,
 }
@@ -100,7 +100,7 @@ impl Registries {
 
     /// The declarations changed: what was not known may be now, and a name that tells no registry
     /// may mean another one's image.
-    pub(crate) fn on_declaration_changed(&mut self, default: &DefaultRegistry) {
+    pub(super) fn on_declaration_changed(&mut self, default: &DefaultRegistry) {
         self.doubted.clear();
         self.fresh.retain(|(image, _), (pin, _)| sound(image, pin.clone(), default).is_ok());
     }
@@ -112,18 +112,18 @@ impl Registries {
     }
 
     /// What was said of an image holds no more, whoever said it.
-    pub(crate) fn forget(&mut self, image: &str) {
+    pub(super) fn forget(&mut self, image: &str) {
         self.fresh.retain(|(of, _), _| of != image);
     }
 
     /// What was said just now of the signatures of an image, by a name that does.
-    pub(crate) fn finding(&self, mut does: impl FnMut(&str) -> bool, now: Instant) -> Option<&Finding> {
+    pub(super) fn finding(&self, mut does: impl FnMut(&str) -> bool, now: Instant) -> Option<&Finding> {
         let mut fresh = self.findings.iter().filter(|(_, (_, until))| *until > now);
         fresh.find(|(asked, _)| does(asked)).map(|(_, (finding, _))| finding)
     }
 
     /// Why nobody could say just now what an image means.
-    pub(crate) fn doubt(&self, image: &str, now: Instant) -> Option<&str> {
+    pub(super) fn doubt(&self, image: &str, now: Instant) -> Option<&str> {
         self.doubted.get(image).filter(|(_, until)| *until > now).map(|(why, _)| why.as_str())
     }
 
@@ -244,7 +244,7 @@ impl Images {
     }
 
     /// Asks what a tag means, if its registry is declared and lately knew an answer.
-    pub(crate) fn resolve_at_registry(
+    pub(super) fn resolve_at_registry(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -271,7 +271,7 @@ impl Images {
         true
     }
 
-    pub(crate) fn ask_registry(
+    pub(super) fn ask_registry(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -442,7 +442,7 @@ impl Images {
     }
 
     /// The lead ends: who waits for a registry's word asks the next leader.
-    pub(crate) fn end_registries(&mut self, effects: &mut Effects) {
+    pub(super) fn end_registries(&mut self, effects: &mut Effects) {
         let Some(lead) = &mut self.lead else { return };
         for (_, open) in std::mem::take(&mut lead.registries.open) {
             if let Waiter::Change(ask) = open.waiter {

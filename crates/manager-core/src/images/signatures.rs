@@ -34,7 +34,7 @@ struct Proof {
 
 impl Images {
     /// The image whose signatures have to be read before a request can be judged.
-    pub(crate) fn unsigned_image(&self, raft: &Raft, request: &Request) -> Option<String> {
+    pub(super) fn unsigned_image(&self, raft: &Raft, request: &Request) -> Option<String> {
         let (spec, old) = self.declared_by(raft, request)?;
         let policies = raft.store().policies();
         let signers = required_signers(raft.store(), old, &spec);

@@ -88,7 +88,7 @@ impl Images {
         }
     }
 
-    pub(crate) fn ask_node(
+    pub(super) fn ask_node(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -119,7 +119,7 @@ impl Images {
     }
 
     /// A node says what an image means; deployments may wait for that.
-    pub(crate) fn node_said(
+    pub(super) fn node_said(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -137,7 +137,7 @@ impl Images {
         }
     }
 
-    pub(crate) fn node_answered(
+    pub(super) fn node_answered(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -211,7 +211,7 @@ fn runs_image(store: &Store, service: &Service, image: &str, pin: &ImagePin) -> 
 
 /// The node that says what a deployment's tag means now, where no declared registry does: one
 /// of the service's, which knows what its own containers run, or else any.
-pub(crate) fn node_to_be_asked(store: &Store, agents: &Agents, request: &Request) -> Option<(u64, String)> {
+pub(super) fn node_to_be_asked(store: &Store, agents: &Agents, request: &Request) -> Option<(u64, String)> {
     let Request::Deploy { service, image, .. } = request else { return None };
     let service = store.resolve_service(service).ok()?;
     let again = deployed_again(store, request).is_some();

@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Manager {
-    pub(crate) fn carry_out(&mut self, output: Output) {
+    pub(super) fn carry_out(&mut self, output: Output) {
         if let Some(restored) = &output.restored {
             self.raft.install_snapshot(restored);
             self.on_member_changed();
@@ -106,7 +106,7 @@ impl Manager {
     }
 
     /// Nothing that waits will be known to happen: this member does not lead any more.
-    pub(crate) fn proposals_lost(&mut self) {
+    pub(super) fn proposals_lost(&mut self) {
         if planted::is(Bug::TermCheckDropped) {
             return;
         }
@@ -120,7 +120,7 @@ impl Manager {
         self.answer_refused(purpose, ApiError::new(ErrorCode::Unavailable, message));
     }
 
-    pub(crate) fn answer_refused(&mut self, purpose: Purpose, error: ApiError) {
+    pub(super) fn answer_refused(&mut self, purpose: Purpose, error: ApiError) {
         match purpose {
             Purpose::Client { handle }
             | Purpose::Probe { handle, .. }

@@ -23,7 +23,7 @@ use crate::{
 };
 
 impl Manager {
-    pub(crate) fn dispatch_event(&mut self, event: Event) {
+    pub(super) fn dispatch_event(&mut self, event: Event) {
         match event {
             Event::Peer { from, bytes } => self.on_peer(from, &bytes),
             Event::PeerUnreachable { member } => self.raft.on_peer_unreachable(member),
@@ -134,7 +134,7 @@ impl Manager {
     }
 
     /// Delivers the signals of the parts, in order. Returns whether there were any.
-    pub(crate) fn deliver_signals(&mut self) -> bool {
+    pub(super) fn deliver_signals(&mut self) -> bool {
         let mut any = false;
         while let Some(signal) = self.effects.next_signal() {
             any = true;

@@ -1,7 +1,7 @@
 //! The managers of the cluster: who votes, who may join, who leads next, and where the peers are.
 
 pub(crate) mod announcements;
-pub(crate) mod joiners;
+mod joiners;
 pub(crate) mod views;
 pub(crate) mod voters;
 
@@ -13,19 +13,19 @@ use crate::members::{announcements::LastNotified, joiners::Joiners, voters::Tran
 
 #[derive(Default)]
 pub(crate) struct Members {
-    pub(crate) transfer: Option<Transfer>,
-    pub(crate) notified: LastNotified,
-    pub(crate) lead: Option<Lead>,
+    transfer: Option<Transfer>,
+    notified: LastNotified,
+    lead: Option<Lead>,
 }
 
 /// State that only a leader has.
 #[derive(Default)]
-pub(crate) struct Lead {
+struct Lead {
     /// Members whose address or version is being recorded.
-    pub(crate) about: BTreeSet<MemberId>,
+    about: BTreeSet<MemberId>,
     /// When to check the membership again: a learner catches up without any event.
-    pub(crate) membership_at: Instant,
-    pub(crate) joiners: Joiners,
+    membership_at: Instant,
+    joiners: Joiners,
 }
 
 impl Members {

@@ -44,7 +44,7 @@ use crate::{
 };
 
 /// More voters make every change slower and nothing safer; further members stay learners.
-pub(crate) const MAX_VOTERS: usize = 5;
+pub(super) const MAX_VOTERS: usize = 5;
 /// A learner that lacks fewer entries than this has caught up: they are under way already.
 const CAUGHT_UP: u64 = 64;
 /// A hand-over that takes longer has failed.
@@ -391,7 +391,7 @@ fn best_successor(raft: &Raft) -> Option<MemberId> {
 }
 
 /// How often the leader looks whether a learner has caught up.
-pub(crate) const MEMBERSHIP_EVERY: Duration = Duration::from_millis(100);
+pub(super) const MEMBERSHIP_EVERY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

@@ -215,7 +215,7 @@ impl Pki {
     }
 
     /// The lead ended: what waits goes to the next leader. What is being signed is applied, and goes on.
-    pub(crate) fn end_issuing(&mut self, effects: &mut Effects) {
+    pub(super) fn end_issuing(&mut self, effects: &mut Effects) {
         self.issuing.proposed = false;
         let message = message!(LeaderChanged);
         for issue in std::mem::take(&mut self.issuing.waiting) {

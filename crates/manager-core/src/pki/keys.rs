@@ -82,7 +82,7 @@ impl Keys {
         }
     }
 
-    pub(crate) fn ring(&self) -> &Keyring {
+    pub(super) fn ring(&self) -> &Keyring {
         &self.ring
     }
 
@@ -275,7 +275,7 @@ impl Pki {
     }
 
     /// The lead ended: whoever leads makes one when it is asked again.
-    pub(crate) fn end_making(&mut self, effects: &mut Effects) {
+    pub(super) fn end_making(&mut self, effects: &mut Effects) {
         if let Some(asked) = self.keys.making.take().and_then(|making| making.client) {
             let message = message!(LeaderChanged);
             effects.reply(asked.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
@@ -367,7 +367,7 @@ impl Pki {
     }
 
     /// What a key waits for that does not come by itself.
-    pub(crate) fn keys_wait(&self, raft: &Raft, keys: &DataKeys) -> Option<Message> {
+    pub(super) fn keys_wait(&self, raft: &Raft, keys: &DataKeys) -> Option<Message> {
         let wanted = keys.next().map_or(keys.active, |next| next.id);
         let lacks = raft.store().members().filter(|member| wanted > KeyId(0) && member.key < Some(wanted));
         let names: Vec<&str> = lacks.map(|member| member.name.as_str()).collect();

@@ -14,14 +14,14 @@ use crate::{
 };
 
 pub(crate) struct Pki {
-    pub(crate) keys: Keys,
-    pub(crate) issuing: Issuing,
+    keys: Keys,
+    issuing: Issuing,
     /// A change of the data keys is proposed and not applied yet.
-    pub(crate) is_key_step_proposed: bool,
+    is_key_step_proposed: bool,
     /// The CA bundle that the shell has, and whether this manager needed a new certificate then.
-    pub(crate) told_authority: Option<(String, bool)>,
+    told_authority: Option<(String, bool)>,
     /// The CA may have changed since.
-    pub(crate) is_authority_due: bool,
+    is_authority_due: bool,
 }
 
 impl Pki {

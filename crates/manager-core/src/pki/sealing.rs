@@ -71,7 +71,7 @@ impl Pki {
     }
 
     /// What is sealed now is sealed with this one.
-    pub(crate) fn active_key(&self, raft: &Raft) -> Result<KeyId, ApiError> {
+    pub(super) fn active_key(&self, raft: &Raft) -> Result<KeyId, ApiError> {
         let active = raft.store().data_keys().map_or(KeyId(0), |keys| keys.active);
         if active == KeyId(0) {
             let waits = raft.store().data_keys().and_then(|keys| self.keys_wait(raft, keys));
@@ -128,7 +128,7 @@ impl Pki {
     }
 
     /// The key of an authority that is to take the present one's place.
-    pub(crate) fn seal_authority(
+    pub(super) fn seal_authority(
         &mut self,
         raft: &Raft,
         certificate: &str,
@@ -284,7 +284,7 @@ impl Pki {
     }
 
     /// One login, or the authority's key, sealed with the active key where it is not.
-    pub(crate) fn reseal_other(&mut self, raft: &Raft, active: KeyId) -> Option<Command> {
+    pub(super) fn reseal_other(&mut self, raft: &Raft, active: KeyId) -> Option<Command> {
         let store = raft.store();
         let behind = |spec: &RegistrySpec| spec.login_key().is_some_and(|with| with != Some(active));
         let registry = store.registries().iter().find(|registry| behind(&registry.spec)).cloned();

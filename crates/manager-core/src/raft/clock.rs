@@ -28,14 +28,14 @@ impl Stamps {
     }
 
     /// Another leader's stamp, just given out.
-    pub(crate) fn hear(&mut self, stamp: ClusterTime, now: Now) {
+    pub(super) fn hear(&mut self, stamp: ClusterTime, now: Now) {
         if stamp > self.last {
             *self = Self { last: stamp, at: now.mono, heard: true };
         }
     }
 
     /// The time in a heartbeat or a vote. One that is behind the slowest pace has waited somewhere.
-    pub(crate) fn hear_time(&mut self, time: ClusterTime, now: Now) {
+    pub(super) fn hear_time(&mut self, time: ClusterTime, now: Now) {
         if time >= self.last + now.mono.since(self.at) * 9 / 10 {
             self.hear(time, now);
         }

@@ -140,7 +140,7 @@ impl Disks {
         self.outstanding().map_or(Duration::ZERO, |(since, allowed)| now.since(since).saturating_sub(allowed))
     }
 
-    pub(crate) fn persisted(&mut self, sequence: u64, now: Instant) {
+    pub(super) fn persisted(&mut self, sequence: u64, now: Instant) {
         let came_back = self.writes.front().is_some_and(|write| write.sequence <= sequence);
         self.note_return(came_back, now);
         while self.writes.pop_front_if(|write| write.sequence <= sequence).is_some() {}
@@ -188,7 +188,7 @@ impl Disks {
         self.lag(now) >= DOUBTFUL || slow || self.full_since.is_some()
     }
 
-    pub(crate) fn hear(&mut self, member: MemberId, trouble: Option<DiskTrouble>, now: Instant) {
+    pub(super) fn hear(&mut self, member: MemberId, trouble: Option<DiskTrouble>, now: Instant) {
         match trouble {
             Some(trouble) => {
                 let since = self.others.get(&member).filter(|known| known.0 == trouble).map(|known| known.1);

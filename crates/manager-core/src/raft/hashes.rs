@@ -31,7 +31,7 @@ pub(crate) struct Hashes {
 }
 
 impl Raft {
-    pub(crate) fn hash_if_due(&mut self, effects: &mut Effects, index: u64) {
+    pub(super) fn hash_if_due(&mut self, effects: &mut Effects, index: u64) {
         let every = self.config.knobs.hash_every;
         if every == 0 || !index.is_multiple_of(every) {
             return;

@@ -81,7 +81,7 @@ impl Raft {
         self.disks.tried(self.now.mono);
     }
 
-    pub(crate) fn write_founding_snapshot(
+    pub(super) fn write_founding_snapshot(
         &mut self,
         effects: &mut Effects,
         meta: &SnapshotMeta,

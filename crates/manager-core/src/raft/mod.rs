@@ -1,15 +1,15 @@
 //! The replicated log and the state that results from it, with this manager's clock and disk. All
 //! other parts read the state and the time from here.
 
-pub(crate) mod clock;
-pub(crate) mod disk;
+mod clock;
+mod disk;
 pub(crate) mod hashes;
-pub(crate) mod log;
+mod log;
 pub(crate) mod peer;
 pub(crate) mod records;
-pub(crate) mod snapshots;
-pub(crate) mod time;
-pub(crate) mod versions;
+mod snapshots;
+mod time;
+mod versions;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -35,37 +35,37 @@ use crate::{
 
 /// This manager's replica of the cluster's state.
 pub(crate) struct Raft {
-    pub(crate) config: Config,
-    pub(crate) now: Now,
-    pub(crate) node: Node,
-    pub(crate) store: Store,
-    pub(crate) space: SpaceState,
-    pub(crate) ticker: Ticker,
+    config: Config,
+    now: Now,
+    node: Node,
+    store: Store,
+    space: SpaceState,
+    ticker: Ticker,
     /// The snapshot that is being installed, decoded.
-    pub(crate) incoming: Option<(u64, Store)>,
+    incoming: Option<(u64, Store)>,
     /// The last entry that was on the disk at the start, or came while catching up. The stamps up
     /// to it say nothing about the present time.
-    pub(crate) old_until: u64,
+    old_until: u64,
     /// The term of the last applied entry. A leader serves when that is its own term.
-    pub(crate) applied_term: u64,
+    applied_term: u64,
     /// The term of the last applied entry that carried a command; 0 before the first.
-    pub(crate) entry_term: u64,
-    pub(crate) stamps: Stamps,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) hashes: Hashes,
+    entry_term: u64,
+    stamps: Stamps,
+    snapshots: Snapshots,
+    hashes: Hashes,
     /// When each peer was last heard.
-    pub(crate) heard: BTreeMap<MemberId, Instant>,
-    pub(crate) disks: Disks,
+    heard: BTreeMap<MemberId, Instant>,
+    disks: Disks,
     /// The number of the last quorum check for reads or leases.
-    pub(crate) read_rounds: u64,
-    pub(crate) lead: Option<Lead>,
+    read_rounds: u64,
+    lead: Option<Lead>,
 }
 
 /// State that only a serving leader has.
-pub(crate) struct Lead {
-    pub(crate) term: u64,
-    pub(crate) began: Instant,
-    pub(crate) reported_hashes: BTreeMap<u64, BTreeMap<MemberId, Report>>,
+struct Lead {
+    term: u64,
+    began: Instant,
+    reported_hashes: BTreeMap<u64, BTreeMap<MemberId, Report>>,
 }
 
 impl Raft {

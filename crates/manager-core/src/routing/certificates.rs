@@ -43,7 +43,7 @@ const TOO_OFTEN: Duration = Duration::from_secs(3600);
 #[derive(Debug)]
 pub(crate) struct Certificates {
     /// Services, authorities or certificates changed since it was last looked.
-    pub(crate) stale: bool,
+    pub(super) stale: bool,
     /// When the next one is due.
     at: Option<Instant>,
     orders: BTreeMap<u64, UnderWay>,
@@ -66,7 +66,7 @@ impl Default for Certificates {
 }
 
 impl Certificates {
-    pub(crate) fn is_ordering(&self) -> bool {
+    pub(super) fn is_ordering(&self) -> bool {
         !self.orders.is_empty()
     }
 

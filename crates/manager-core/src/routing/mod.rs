@@ -1,12 +1,12 @@
 //! Traffic to services: the nodes' routing tables, what their proxies report, TLS certificates from
 //! ACME authorities, and checks of addresses outside the cluster.
 
-pub(crate) mod certificates;
-pub(crate) mod counters;
-pub(crate) mod endpoints;
-pub(crate) mod externals;
-pub(crate) mod outliers;
-pub(crate) mod tables;
+mod certificates;
+mod counters;
+mod endpoints;
+mod externals;
+mod outliers;
+mod tables;
 
 use std::collections::BTreeMap;
 
@@ -27,18 +27,18 @@ use crate::routing::{
 
 #[derive(Default)]
 pub(crate) struct Routing {
-    pub(crate) lead: Option<Lead>,
+    lead: Option<Lead>,
 }
 
 /// State that only a leader has.
-pub(crate) struct Lead {
-    pub(crate) routes: Routes,
+struct Lead {
+    routes: Routes,
     /// The table that each open session was sent, by connection.
-    pub(crate) sent: BTreeMap<u64, Sent>,
-    pub(crate) outliers: OutlierStats,
-    pub(crate) traffic: Counters,
-    pub(crate) externals: Externals,
-    pub(crate) certificates: Certificates,
+    sent: BTreeMap<u64, Sent>,
+    outliers: OutlierStats,
+    traffic: Counters,
+    externals: Externals,
+    certificates: Certificates,
 }
 
 impl Routing {

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Failures that are too few to judge by: clients go away, and a start has its first moments.
-pub(crate) const FEW: u64 = 10;
+pub(super) const FEW: u64 = 10;
 
 /// What a node says before it has been back for so long may be of the time when it was away.
 const BACK_FOR: Duration = Duration::from_secs(5);
@@ -144,14 +144,14 @@ impl OutlierStats {
 
     /// Requests to a replica from nodes for which not one of them went well, none was late, and the
     /// last one is recent.
-    pub(crate) fn all_failed(&self, task: TaskId, now: ClusterTime) -> u64 {
+    pub(super) fn all_failed(&self, task: TaskId, now: ClusterTime) -> u64 {
         let recent = self.of(task).filter(|(_, until)| now < *until).map(|(seen, _)| seen);
         let hopeless = recent.filter(|seen| seen.failures == seen.requests && seen.late == 0);
         hopeless.map(|seen| seen.requests).sum()
     }
 
     /// The replicas that some node has seen fail.
-    pub(crate) fn failing(&self) -> impl Iterator<Item = TaskId> {
+    pub(super) fn failing(&self) -> impl Iterator<Item = TaskId> {
         self.failing.keys().copied()
     }
 

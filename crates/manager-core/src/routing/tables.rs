@@ -90,7 +90,7 @@ pub(crate) struct Sent {
     cookies: Clear,
     challenges: Vec<Challenge>,
     /// The newest version that its mesh goes by.
-    pub(crate) routed: Option<RouteVersion>,
+    pub(super) routed: Option<RouteVersion>,
 }
 
 impl Sent {
@@ -132,7 +132,7 @@ impl Sent {
 
 impl Routes {
     /// A task is new or has changed.
-    pub(crate) fn note_task(&mut self, task: &Task, store: &Store) {
+    pub(super) fn note_task(&mut self, task: &Task, store: &Store) {
         self.dirty.insert(task.service);
         let template = store.service(task.service).and_then(|of| of.template_of(task.template));
         if template.is_none_or(|template| !template.container.networks.is_empty()) {
@@ -174,7 +174,7 @@ impl Routes {
     }
 
     /// From now on the nodes that clients reach answer these and no others.
-    pub(crate) fn challenge(&mut self, challenges: Vec<Challenge>, store: &Store) {
+    pub(super) fn challenge(&mut self, challenges: Vec<Challenge>, store: &Store) {
         if self.challenges != challenges {
             self.challenges = challenges;
             self.nodes.extend(store.nodes().filter(|node| routes::is_ingress(node)).map(|node| node.id));
@@ -182,7 +182,7 @@ impl Routes {
     }
 
     /// A node is to be told everything.
-    pub(crate) fn greet(&mut self, node: NodeId) {
+    pub(super) fn greet(&mut self, node: NodeId) {
         self.nodes.insert(node);
     }
 
@@ -296,12 +296,12 @@ impl Routing {
     }
 
     /// Nodes that are connected and whose mesh does not go by their newest table yet, by name.
-    pub(crate) fn routers_behind(&self, store: &Store) -> Vec<String> {
+    pub(super) fn routers_behind(&self, store: &Store) -> Vec<String> {
         self.behind(store).map(|node| node.facts.hostname.clone()).collect()
     }
 
     /// Whether any of them is one of these.
-    pub(crate) fn are_behind(&self, store: &Store, of: impl Fn(&Node) -> bool) -> bool {
+    pub(super) fn are_behind(&self, store: &Store, of: impl Fn(&Node) -> bool) -> bool {
         self.behind(store).any(of)
     }
 

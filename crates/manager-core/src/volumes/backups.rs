@@ -69,7 +69,7 @@ pub(crate) struct VolumePlans {
 
 impl VolumePlans {
     /// Forgets the backup that is being made; the name of its volume.
-    pub(crate) fn end_any(&mut self) -> Option<String> {
+    pub(super) fn end_any(&mut self) -> Option<String> {
         self.running.take().map(|(name, ..)| name)
     }
 
@@ -179,7 +179,7 @@ impl Volumes {
     ///
     /// # Errors
     /// It cannot begin now.
-    pub(crate) fn open_data(
+    pub(super) fn open_data(
         &self,
         raft: &Raft,
         effects: &Effects,
@@ -296,7 +296,7 @@ pub(crate) fn may_plan(raft: &Raft, identity: &Identity, object: &Object) -> Res
 ///
 /// # Errors
 /// One of them is not connected; none has begun then.
-pub(crate) fn attend(
+pub(super) fn attend(
     raft: &Raft,
     effects: &mut Effects,
     agents: &Agents,

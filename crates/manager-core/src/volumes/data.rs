@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The only way, and what it costs.
-pub(crate) fn how_to_end_backup(volume: &str) -> String {
+pub(super) fn how_to_end_backup(volume: &str) -> String {
     format!(
         "to end it: orchctl volume set {volume} --no-backup, and then declare the schedule again, which that removes"
     )
@@ -194,11 +194,11 @@ fn may_have_copies(store: &Store, volume: &str) -> bool {
 
 /// Whether it [may have copies](Self::may_have_copies), unless one of them is the one in use:
 /// that of a service with a single replica.
-pub(crate) fn has_copy_per_node(store: &Store, volume: &str) -> bool {
+pub(super) fn has_copy_per_node(store: &Store, volume: &str) -> bool {
     may_have_copies(store, volume) && writers_of(store, volume).all(|it| it.spec.mode != Mode::Replicated(1))
 }
 
-pub(crate) fn backup_plan<'s>(store: &'s Store, volume: &str) -> Option<&'s BackupPlan> {
+pub(super) fn backup_plan<'s>(store: &'s Store, volume: &str) -> Option<&'s BackupPlan> {
     store.volume(volume)?.spec.backup.as_ref()
 }
 

@@ -44,7 +44,7 @@ const HOOK_WITHIN: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct Failovers {
     /// Some service waits for one.
-    pub(crate) any: bool,
+    pub(super) any: bool,
     /// Nodes that could not take a volume over in this outage: until when they are left alone, and
     /// for how long that is.
     failed: BTreeMap<(String, NodeId), (Instant, Duration)>,
@@ -52,14 +52,14 @@ pub(crate) struct Failovers {
 
 impl Failovers {
     /// Whether one of this volume has failed in this outage.
-    pub(crate) fn has_failed(&self, volume: &str) -> bool {
+    pub(super) fn has_failed(&self, volume: &str) -> bool {
         self.failed.keys().any(|(name, _)| name == volume)
     }
 }
 
 impl Volumes {
     /// Begins the next failover that is due.
-    pub(crate) fn begin_failover(&mut self, raft: &Raft, effects: &mut Effects, scheduler: &Scheduler) {
+    pub(super) fn begin_failover(&mut self, raft: &Raft, effects: &mut Effects, scheduler: &Scheduler) {
         let store = raft.store();
         let (now, time) = (raft.now().mono, raft.cluster_time());
         let lost = failover::lost(store);
@@ -105,7 +105,7 @@ impl Volumes {
     }
 
     /// Another node is tried before this one is again.
-    pub(crate) fn failover_failed(&mut self, raft: &Raft, volume: &str, moving: &VolumeMove) {
+    pub(super) fn failover_failed(&mut self, raft: &Raft, volume: &str, moving: &VolumeMove) {
         let is_only_one = moving.secondary().is_some() || moving.is_in_place();
         let Some(lead) = &mut self.lead else { return };
         let (failed, key) = (&mut lead.volume_moves.failovers.failed, (volume.to_owned(), moving.to));
@@ -149,7 +149,7 @@ fn first_step(raft: &Raft, scheduler: &Scheduler, lost: &Lost, to: NodeId) -> Op
 ///
 /// # Errors
 /// It does not run there any more; in words.
-pub(crate) fn promotion_exec(raft: &Raft, moving: &VolumeMove) -> Result<Opening, String> {
+pub(super) fn promotion_exec(raft: &Raft, moving: &VolumeMove) -> Result<Opening, String> {
     let store = raft.store();
     let primary = moving.failover.as_ref().and_then(|failover| store.service(failover.service));
     let peer = failover::peer(store, primary.ok_or("its service is gone")?).map_err(|why| why.to_string())?;
@@ -178,7 +178,7 @@ pub(crate) fn is_not_taking_over(store: &Store, node: &Node) -> Result<(), ApiEr
 }
 
 /// A service that the failover to a secondary starts again at its end, and the volume.
-pub(crate) fn stopped_for_failover(store: &Store, id: ServiceId) -> Option<(&Service, &str)> {
+pub(super) fn stopped_for_failover(store: &Store, id: ServiceId) -> Option<(&Service, &str)> {
     let stops = |moving: &VolumeMove| {
         (moving.is_under_way() && moving.secondary().is_some())
             && moving.services.iter().any(|(stopped, _)| *stopped == id)
@@ -192,7 +192,7 @@ pub(crate) fn stopped_for_failover(store: &Store, id: ServiceId) -> Option<(&Ser
 ///
 /// # Errors
 /// None of them will do; in words.
-pub(crate) fn choose_backup(
+pub(super) fn choose_backup(
     store: &Store,
     volume: &str,
     moving: &mut VolumeMove,

@@ -21,7 +21,7 @@ use crate::{
 
 /// Where a hook runs: whoever may change a volume need not be welcome in every container that uses it. A declared hook runs in the
 /// service that the volume belongs to, as its declaration was judged.
-pub(crate) fn task_for_hook(
+pub(super) fn task_for_hook(
     raft: &Raft,
     identity: &Identity,
     volume: &str,
@@ -61,7 +61,7 @@ pub(crate) fn task_for_hook(
 
 /// # Errors
 /// A team may declare a volume's hook, and has no part in the service that it would run in.
-pub(crate) fn has_its_teams(store: &Store, volume: &VolumeSpec, service: &Service) -> Result<(), ApiError> {
+pub(super) fn has_its_teams(store: &Store, volume: &VolumeSpec, service: &Service) -> Result<(), ApiError> {
     let owner = Owner { name: &volume.service, labels: &volume.labels };
     let is_foreign = |team: &&Scope| owner.is_in(team) && !Owner::of(&service.spec).is_in(team);
     store
@@ -85,7 +85,7 @@ fn is_no_foreign_namesake(store: &Store, volume: &Volume, service: &Service) -> 
 
 /// # Errors
 /// Who says what is run in a service's containers must be welcome there.
-pub(crate) fn may_run_hook(raft: &Raft, identity: &Identity, spec: &ServiceSpec) -> Result<(), ApiError> {
+pub(super) fn may_run_hook(raft: &Raft, identity: &Identity, spec: &ServiceSpec) -> Result<(), ApiError> {
     let store = raft.store();
     let request = Request::Exec { of: spec.name.clone(), exec: Box::default() };
     authorize(raft, identity, &request)?;

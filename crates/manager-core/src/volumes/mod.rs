@@ -4,11 +4,11 @@ pub(crate) mod backups;
 pub(crate) mod changes;
 pub(crate) mod data;
 pub(crate) mod failovers;
-pub(crate) mod hooks;
+mod hooks;
 pub(crate) mod move_checks;
-pub(crate) mod moves;
+mod moves;
 pub(crate) mod owners;
-pub(crate) mod repositories;
+mod repositories;
 
 use control::Fetch;
 use model::{status::Message, time::Instant};
@@ -17,14 +17,14 @@ use crate::volumes::{backups::VolumePlans, moves::VolumeMoves};
 
 #[derive(Default)]
 pub(crate) struct Volumes {
-    pub(crate) lead: Option<Lead>,
+    lead: Option<Lead>,
 }
 
 /// State that only a leader has.
 #[derive(Default)]
-pub(crate) struct Lead {
-    pub(crate) volume_plans: VolumePlans,
-    pub(crate) volume_moves: VolumeMoves,
+struct Lead {
+    volume_plans: VolumePlans,
+    volume_moves: VolumeMoves,
 }
 
 impl Volumes {

@@ -99,7 +99,7 @@ pub(crate) fn move_volume(
 }
 
 /// Why services cannot be stopped on one node, and started on the other or there again.
-pub(crate) fn hinders(
+pub(super) fn hinders(
     store: &Store,
     users: &[(ServiceId, u32)],
     from: NodeId,
@@ -143,14 +143,14 @@ fn must_run_on(store: &Store, service: &Service, node: NodeId) -> Option<Message
 }
 
 /// What a node lacks for so many replicas of these services.
-pub(crate) fn cannot_start(store: &Store, users: &[(ServiceId, u32)], to: NodeId) -> Option<Message> {
+pub(super) fn cannot_start(store: &Store, users: &[(ServiceId, u32)], to: NodeId) -> Option<Message> {
     let (service, lack) = control::lacks(store, users, to)?;
     let (name, node) = (&service.spec.name, store.node_name(to));
     let advice = lack.has(ReasonCode::NodeFailsConstraint).then(|| message!(RemoveConstraintFirst { name }));
     Some(message!(MoveTargetUnfit { name, node, cause: lack }).and(advice))
 }
 
-pub(crate) fn has_a_place(store: &Store, service: &Service) -> bool {
+pub(super) fn has_a_place(store: &Store, service: &Service) -> bool {
     store.tasks_of_service(service.id).any(|task| task.is_active() && task.node.is_some())
 }
 
@@ -213,7 +213,7 @@ pub(crate) fn keeps_home_while_moved(store: &Store, volume: &str, home: NodeId) 
 
 /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,
 /// which it has found replaced.
-pub(crate) fn is_in_doubt(store: &Store, volume: &str) -> bool {
+pub(super) fn is_in_doubt(store: &Store, volume: &str) -> bool {
     let Some(cluster) = store.cluster() else { return false };
     let owner = store.volume(volume).and_then(|known| store.service_by_name(&known.spec.service));
     let mut tasks = owner.into_iter().flat_map(|owner| store.tasks_of_service(owner.id));
@@ -221,7 +221,7 @@ pub(crate) fn is_in_doubt(store: &Store, volume: &str) -> bool {
 }
 
 /// The services that mount a volume, or that of its secondary, and have replicas.
-pub(crate) fn users_of_move(
+pub(super) fn users_of_move(
     store: &Store,
     volume: &str,
     secondary: Option<&str>,
@@ -268,7 +268,7 @@ pub(crate) fn runs_once(store: &Store, volume: &str, node: NodeId) -> Option<Mes
 }
 
 /// That a migration may be changing a volume, also through a database that it needs.
-pub(crate) fn migration_of(store: &Store, volume: &str) -> Option<Message> {
+pub(super) fn migration_of(store: &Store, volume: &str) -> Option<Message> {
     let name = &control::migrates(store, volume)?.spec.name;
     Some(message!(VolumeUsedByMigration { name }))
 }

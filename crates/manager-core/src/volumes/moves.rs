@@ -65,7 +65,7 @@ pub(crate) struct VolumeMoves {
     /// Volumes that this leader has emptied for a dump. Others may have a part of it, or all.
     emptied: BTreeSet<String>,
     /// What became of failovers, and of services that wait for one.
-    pub(crate) failovers: Failovers,
+    pub(super) failovers: Failovers,
 }
 
 /// The present step of a move.
@@ -101,7 +101,7 @@ impl VolumeMoves {
     }
 
     /// A node has an image, or will not get it.
-    pub(crate) fn fetched(&mut self, fetch: &Fetch, outcome: &Result<(), Message>, now: Instant) {
+    pub(super) fn fetched(&mut self, fetch: &Fetch, outcome: &Result<(), Message>, now: Instant) {
         // The step's own patience begins now.
         for step in self.steps.values_mut().filter(|step| step.images.contains_key(fetch)) {
             step.since = now;
@@ -112,7 +112,7 @@ impl VolumeMoves {
     }
 
     /// A node's try for an image has failed, and another one follows.
-    pub(crate) fn fetch_delayed(&mut self, fetch: &Fetch, why: &str) {
+    pub(super) fn fetch_delayed(&mut self, fetch: &Fetch, why: &str) {
         self.note(fetch, || Image::Awaited(why.to_owned()));
     }
 
@@ -152,7 +152,7 @@ fn next(moving: &VolumeMove) -> MoveStep {
 impl Volumes {
     /// Whether a volume is on its way: no backup begins then, so that its services wait for none.
     /// Not one whose step fails again and again, which may take days.
-    pub(crate) fn moves_volume(&self, store: &Store) -> bool {
+    pub(super) fn moves_volume(&self, store: &Store) -> bool {
         let goes_on = |volume: &String| {
             let moving = store.volume(volume).and_then(|it| it.spec.moving.as_deref());
             moving.is_none_or(|moving| moving.last_try.is_empty())
@@ -427,7 +427,7 @@ impl Volumes {
     }
 
     /// Work on a volume that this manager asked for has ended.
-    pub(crate) fn move_went_on(&mut self, raft: &Raft, effects: &mut Effects, end: &ExecEnd) {
+    pub(super) fn move_went_on(&mut self, raft: &Raft, effects: &mut Effects, end: &ExecEnd) {
         let store = raft.store();
         let volume = &end.task;
         let Some(mut moving) = moves_under_way(store).remove(volume) else { return };
@@ -515,7 +515,7 @@ impl Volumes {
     }
 
     /// Proposes the next step of a move, and takes it soon.
-    pub(crate) fn note_move(
+    pub(super) fn note_move(
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
@@ -529,7 +529,7 @@ impl Volumes {
     }
 }
 
-pub(crate) fn moves_under_way(store: &Store) -> BTreeMap<String, VolumeMove> {
+pub(super) fn moves_under_way(store: &Store) -> BTreeMap<String, VolumeMove> {
     let volumes = store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
     let moves = volumes.filter_map(|volume| Some((&volume.spec.name, volume.spec.moving.as_deref()?)));
     let moves = moves.filter(|(_, moving)| moving.is_under_way());

@@ -33,7 +33,7 @@ const ROOT: &str = "root repository";
 ///
 /// # Errors
 /// No repository is declared, its secret cannot be read, or the node's agent is too old to read it.
-pub(crate) fn repositories(
+pub(super) fn repositories(
     raft: &Raft,
     pki: &Pki,
     volume: &str,
@@ -62,7 +62,7 @@ pub(crate) fn repositories(
 }
 
 /// Has the nodes' key added after a successful listing, and records when that is done.
-pub(crate) fn follow_repository_key(
+pub(super) fn follow_repository_key(
     raft: &Raft,
     effects: &mut Effects,
     pki: &Pki,
