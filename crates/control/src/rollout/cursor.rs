@@ -19,6 +19,7 @@ use store::Store;
 use super::{
     bound,
     standing::{Standing, is_unwatched, watched_again},
+    state::{Blocker, SlotState},
 };
 use crate::{
     pass::Pass,
@@ -55,20 +56,22 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
         let failure = failure.failure.clone().unwrap_or_default();
         return fail(service, rollout, standings, failure, now);
     }
-    let counted = || standings.iter().filter(|it| !it.excluded && !it.held && !it.awaits_upgrade);
-    let settled = counted().all(|standing| !standing.in_flight);
-    let remaining = counted().any(|standing| standing.goes.is_some() || standing.ended_outdated);
+    let counted =
+        || standings.iter().filter(|it| !it.is_excluded() && !it.seen.held && it.blocker != Blocker::Upgrade);
+    let settled = counted().all(|standing| !standing.is_in_flight());
+    let remaining =
+        counted().any(|standing| standing.goes.is_some() || standing.state == SlotState::EndedOutdated);
     if settled && !remaining {
         let frozen = standings.iter().filter_map(|standing| standing.frozen).max();
         let until = frozen.or_else(|| after_failover(store, service, now));
-        let awaits_upgrade = standings.iter().any(|standing| standing.awaits_upgrade);
+        let awaits_upgrade = standings.iter().any(|standing| standing.blocker == Blocker::Upgrade);
         return match (until.or_else(|| awaits_upgrade.then(|| upgrade_wait(rollout, now))), rollout.holding())
         {
             (Some(until), _) => thaw(service, rollout, standings.len(), until),
             (None, Some(_)) => hold(store, service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
             (None, None) if is_untried(service, rollout, standings) => match is_late(rollout, now) {
-                true if standings.iter().any(|it| it.was_interrupted) => interrupted(rollout, now),
+                true if standings.iter().any(|it| it.seen.was_interrupted) => interrupted(rollout, now),
                 true => give_up(service, rollout, standings, message!(ReleaseUntried), now),
                 false => Next::Wait(None),
             },
@@ -118,9 +121,9 @@ pub(super) fn upgrade_wait(rollout: &Rollout, now: ClusterTime) -> ClusterTime {
 /// of a global service, or on a way back for what does not serve anyway.
 fn is_untried(service: &Service, rollout: &Rollout, standings: &[Standing<'_>]) -> bool {
     let is_behind = |standing: &Standing<'_>| {
-        let is_paused = standing.awaits_node && !standing.is_lost;
-        let is_down = standing.is_untried_on_server && rollout.state == RolloutState::Updating;
-        standing.excluded && standing.failure.is_none() && (is_paused || is_down)
+        let is_paused = standing.is_blocked() && !standing.seen.is_lost;
+        let is_down = standing.seen.is_untried_on_server && rollout.state == RolloutState::Updating;
+        standing.is_excluded() && standing.failure.is_none() && (is_paused || is_down)
     };
     service.spec.mode != Mode::Global && !standings.is_empty() && standings.iter().all(is_behind)
 }
@@ -152,11 +155,8 @@ pub(super) fn shortened(
     let hook = service.spec.update.pre_deploy.as_ref().map_or(Duration::ZERO, |hook| hook.timeout + SLACK);
     let is_beyond = rollout.deadline.is_some_and(|known| known > deadline + hook);
     let counts_from = rollout.counts_from.map(|from| from.min(begin));
-    (is_beyond && standings.iter().all(|it| it.frozen.is_none() && !it.awaits_upgrade)).then(|| Rollout {
-        deadline: Some(deadline),
-        counts_from,
-        ..rollout.clone()
-    })
+    (is_beyond && standings.iter().all(|it| it.frozen.is_none() && it.blocker != Blocker::Upgrade))
+        .then(|| Rollout { deadline: Some(deadline), counts_from, ..rollout.clone() })
 }
 
 /// A rollout cannot move while no manager leads. After an outage, or if its time ended during an
@@ -245,7 +245,7 @@ fn give_back(
         return stop(rollout, why, now);
     }
     let mut left = standings.iter().filter_map(|standing| standing.goes).peekable();
-    let has_reserve = standings.iter().any(|standing| standing.held && standing.healthy);
+    let has_reserve = standings.iter().any(|standing| standing.seen.held && standing.seen.healthy);
     if !has_reserve
         && left.peek().is_some()
         && !left.any(|task| task.observed.is_healthy() || is_coming_back(task))
@@ -270,9 +270,12 @@ fn changes_only_secret_values(service: &Service) -> bool {
 
 /// Its time is over: it ends even where a failed slot would not end it.
 fn late(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Next {
-    let counted = standings.iter().filter(|standing| !standing.excluded);
-    let left: Vec<_> = counted.filter(|standing| standing.in_flight || standing.goes.is_some()).collect();
-    if rollout.state == RolloutState::Updating && !left.is_empty() && left.iter().all(|it| it.was_interrupted)
+    let counted = standings.iter().filter(|standing| !standing.is_excluded());
+    let left: Vec<_> =
+        counted.filter(|standing| standing.is_in_flight() || standing.goes.is_some()).collect();
+    if rollout.state == RolloutState::Updating
+        && !left.is_empty()
+        && left.iter().all(|it| it.seen.was_interrupted)
     {
         return interrupted(rollout, now);
     }
@@ -342,20 +345,20 @@ fn hold(
 ) -> Next {
     let Some(policy) = rollout.holding() else { return Next::Go };
     let target = |standing: &&Standing<'_>| {
-        let task = standing.stays.or(standing.newest.filter(|_| standing.completed));
+        let task = standing.stays.or(standing.newest.filter(|_| standing.state == SlotState::Completed));
         // A release may have the contents that its replicas have already, under an older number or
         // with another placement.
         let is_target = |task: &Task| {
             let both = service.template_of(task.template).zip(service.template_of(rollout.target));
             both.is_some_and(|(own, target)| own.differs_in_placement_at_most(target))
         };
-        task.is_some_and(is_target) && standing.good && !standing.excluded
+        task.is_some_and(is_target) && standing.state.is_good() && !standing.is_excluded()
     };
     if !standings.is_empty() && standings.iter().filter(target).count() == 0 {
         // While a person decides, the nodes of good canaries are away at times.
         let is_decided_later = slots::awaits_decision(rollout);
         // As many as fail may fail, but with no good canary nothing tells the others to follow.
-        let failed = standings.iter().filter(|it| !(it.held || (it.is_lost && is_decided_later)));
+        let failed = standings.iter().filter(|it| !(it.seen.held || (it.seen.is_lost && is_decided_later)));
         if let Some(failure) = failed.filter_map(|standing| standing.failure.clone()).next() {
             return give_up(service, rollout, standings, failure, now);
         }
@@ -363,8 +366,10 @@ fn hold(
             return Next::Change(moved(rollout, RolloutState::AwaitingPromotion, Message::NONE, now));
         }
         return match is_late(rollout, now) && !is_decided_later {
-            true if standings.iter().any(|it| !it.held && it.was_interrupted) => interrupted(rollout, now),
-            true if standings.iter().all(|standing| standing.held || standing.excluded) => {
+            true if standings.iter().any(|it| !it.seen.held && it.seen.was_interrupted) => {
+                interrupted(rollout, now)
+            }
+            true if standings.iter().all(|standing| standing.seen.held || standing.is_excluded()) => {
                 give_up(service, rollout, standings, message!(CanariesUntried), now)
             }
             true => late(service, rollout, standings, now),
@@ -413,7 +418,7 @@ fn end(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Rollo
         _ => RolloutState::Done,
     };
     let failed = standings.iter().filter(|standing| standing.failure.is_some()).count();
-    let is_skipped = |it: &&Standing<'_>| it.excluded && it.failure.is_none() && !it.is_refused();
+    let is_skipped = |it: &&Standing<'_>| it.is_excluded() && it.failure.is_none() && !it.is_refused();
     let skipped = standings.iter().filter(is_skipped).count();
     let message = match (failed, skipped) {
         (0, 0) => rollout.message.clone(),
@@ -441,7 +446,8 @@ fn pause_between(service: &Service, rollout: &Rollout, standings: &[Standing<'_>
     if policy.delay.is_zero() {
         return Next::Go;
     }
-    let current = standings.iter().filter_map(|it| it.stays.or(it.newest.filter(|_| it.completed)));
+    let current =
+        standings.iter().filter_map(|it| it.stays.or(it.newest.filter(|_| it.state == SlotState::Completed)));
     let brought = current.filter(|task| task.created > rollout.started);
     let Some(good_at) = brought.filter_map(|task| good_since(service, task)).max() else { return Next::Go };
     let due = good_at + policy.delay;

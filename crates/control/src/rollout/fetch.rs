@@ -40,6 +40,7 @@ use store::Store;
 use super::{
     cursor::{self, Next},
     standing::Standing,
+    state::{Blocker, SlotState},
 };
 use crate::{
     fetches::Fetch,
@@ -71,9 +72,10 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
     let wanted = |standing: &Standing<'_>| wanted(pass, service, standing);
     let fetches: BTreeSet<Fetch> = standings.iter().filter_map(wanted).collect();
     for standing in &mut *standings {
-        if service.is_rolled_out() || standing.needs_its_room {
-            standing.awaits_node |=
-                wanted(standing).is_some_and(|fetch| !pass.fetches.has(service, fetch.node));
+        if (service.is_rolled_out() || standing.seen.needs_its_room)
+            && wanted(standing).is_some_and(|fetch| !pass.fetches.has(service, fetch.node))
+        {
+            standing.block(Blocker::Node);
         }
         if !service.is_rolled_out()
             && let Some((node, why)) = wanted_refusal(pass, service, standing)
@@ -103,11 +105,11 @@ fn wanted_refusal(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -
 fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option<Fetch> {
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state != RolloutState::Paused)?;
     // Slots that wait for the hook or the canaries too: their turn comes, and what is refused there is known before.
-    let is_left_alone = standing.excluded && !standing.needs_its_room;
+    let is_left_alone = standing.is_excluded() && !standing.seen.needs_its_room;
     let node = standing.goes.and_then(|old| pass.store.node(old.node?));
     // The other nodes of a global service do not wait for one that cannot fetch anything.
     let lacks_engine = service.spec.mode == Mode::Global && node.is_some_and(|it| !it.facts.engine_ok);
-    let left = is_left_alone || lacks_engine || standing.leaves || standing.frozen.is_some();
+    let left = is_left_alone || lacks_engine || standing.seen.leaves || standing.frozen.is_some();
     // A workstation that has just come back is still starting its containers.
     let runs = |task: &&Task| match service.is_rolled_out() {
         true => !pass.store.is_current(task) && !task.moves,
@@ -131,12 +133,12 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     let is_new = || {
         image(old.template) != image(rollout.target) || !fetch.binds(pass.store).into_iter().all(is_mounted)
     };
-    ((!pass.store.starts_first(service) || standing.needs_its_room) && is_new()).then_some(fetch)
+    ((!pass.store.starts_first(service) || standing.seen.needs_its_room) && is_new()).then_some(fetch)
 }
 
 /// Whether a slot's node is asked for the image once more before its replica is stopped.
 pub(super) fn is_verified_first(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
-    let node = standing.goes.and_then(|old| old.node).filter(|_| !standing.leaves);
+    let node = standing.goes.and_then(|old| old.node).filter(|_| !standing.seen.leaves);
     let now = pass.now;
     let asks = node.is_some_and(|node| pass.fetches.verify(service, node, now));
     if asks {
@@ -190,10 +192,10 @@ pub(super) fn catch_up(
         let is_old = standing.goes.is_some_and(|task| !pass.store.is_current(task));
         // With start-first, the first thing that is done in a slot leaves the old replica there.
         // No slot counts as healthy once the plan has anything for it, even a new reason to wait.
-        let serves = standing.healthy || standing.goes.is_some_and(|old| is_healthy(pass.store, old));
-        let stays = pass.store.starts_first(service) && serves && !standing.good;
-        let is_left =
-            (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot));
+        let serves = standing.seen.healthy || standing.goes.is_some_and(|old| is_healthy(pass.store, old));
+        let stays = pass.store.starts_first(service) && serves && !standing.state.is_good();
+        let is_left = (is_old || standing.state == SlotState::EndedOutdated)
+            && (stays || !pass.has_acted(service.id, standing.slot));
         is_left || standing.frozen.is_some()
     };
     let (reason, _) = parts(rollout);

@@ -43,6 +43,7 @@ mod cursor;
 mod fetch;
 pub(crate) mod hook;
 mod standing;
+mod state;
 
 use std::time::Duration;
 
@@ -54,6 +55,7 @@ use model::{
 
 use planted::Bug;
 
+use self::state::{Blocker, Participation, SlotState};
 use crate::{
     claims, enforce, home,
     home::Home,
@@ -159,7 +161,7 @@ fn keep_global_on_outdated_nodes(pass: &Pass<'_>, service: &Service, standings: 
         return;
     }
     let store = pass.store;
-    for standing in standings.iter_mut().filter(|standing| !standing.leaves) {
+    for standing in standings.iter_mut().filter(|standing| !standing.seen.leaves) {
         let Slot::Node(id) = standing.slot else { continue };
         let Some(node) = store.node(id).filter(|node| store.has_outdated_agent(node)) else { continue };
         if standing.stays.is_some_and(|task| task.node.is_some()) {
@@ -167,8 +169,13 @@ fn keep_global_on_outdated_nodes(pass: &Pass<'_>, service: &Service, standings: 
         }
         let runs = standing.goes.is_some_and(|task| task.node.is_some());
         if runs || standing.stays.is_some() {
-            (standing.awaits_node, standing.excluded, standing.failure) = (true, true, None);
-            standing.awaits_upgrade = runs && node.state == NodeState::Ready;
+            standing.skip();
+            standing.block(if runs && node.state == NodeState::Ready {
+                Blocker::Upgrade
+            } else {
+                Blocker::Node
+            });
+            standing.failure = None;
         }
     }
 }
@@ -178,8 +185,9 @@ fn keep_global_on_outdated_nodes(pass: &Pass<'_>, service: &Service, standings: 
 fn keep_on_closed_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     let store = pass.store;
     // A place that is free may be meant for another successor.
-    let is_unplaced = |it: &Standing<'_>| it.in_flight && it.stays.is_none_or(|task| task.node.is_none());
-    let mut is_promised = standings.iter().any(|standing| !standing.excluded && is_unplaced(standing));
+    let is_unplaced =
+        |it: &Standing<'_>| it.is_in_flight() && it.stays.is_none_or(|task| task.node.is_none());
+    let mut is_promised = standings.iter().any(|standing| !standing.is_excluded() && is_unplaced(standing));
     let is_closed = |standing: &Standing<'_>| {
         let Some(node) = standing.goes.and_then(|old| node_of(store, old)) else { return false };
         let want = Want { service, version: service.template, only: None, avoid: &[], hook: false };
@@ -194,11 +202,11 @@ fn keep_on_closed_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
     let mut closed: Vec<_> =
         standings.iter_mut().filter(|it| it.lacks_successor(service) && is_closed(it)).collect();
     // In the order in which they are replaced.
-    closed.sort_by_key(|standing| (standing.healthy, standing.slot));
+    closed.sort_by_key(|standing| (standing.seen.healthy, standing.slot));
     for standing in closed {
         let mut has_place = room::has_place(store, pass.nodes, service, standing.slot);
         if !has_place && standby::make_room_ahead(pass, service, service.template, standing.slot) {
-            standing.awaits_node = true;
+            standing.block(Blocker::Node);
             pass.wait(service.id, standing.slot);
             // No room is freed if another task takes the place first.
             pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
@@ -206,20 +214,24 @@ fn keep_on_closed_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
         }
         if has_place
             && !is_promised
-            && !claims::has_free_place(pass, service, standing.slot, !standing.healthy)
+            && !claims::has_free_place(pass, service, standing.slot, !standing.seen.healthy)
         {
             has_place = false;
             // No room is freed when the other one needs the place no more.
             pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
         }
         if has_place {
-            standing.awaits_node |= is_promised;
+            if is_promised {
+                standing.block(Blocker::Node);
+            }
             is_promised |= standing.is_candidate(pass, service);
         } else {
-            standing.awaits_node = true;
+            let awaits_upgrade = upgrade::awaited_node(store, service, standing.slot).is_some();
+            standing.block(if awaits_upgrade { Blocker::Upgrade } else { Blocker::Node });
             // One that is not healthy still counts against the others.
-            standing.excluded |= standing.healthy;
-            standing.awaits_upgrade = upgrade::awaited_node(store, service, standing.slot).is_some();
+            if standing.seen.healthy {
+                standing.skip();
+            }
         }
         // Also with a place: another service may take it before this replica's turn comes.
         pass.wait(service.id, standing.slot);
@@ -230,13 +242,14 @@ fn keep_on_closed_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
 /// is lost, healthy replicas stay and are passed over like those of a paused node. So do those
 /// whose node has lost a label, while a standby makes room.
 fn keep_without_room(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
-    for standing in standings.iter_mut().filter(|it| it.leaves && it.healthy && !it.acted) {
+    for standing in standings.iter_mut().filter(|it| it.seen.leaves && it.seen.healthy && !it.is_decided()) {
         let Some(old) = standing.goes.filter(|_| standing.stays.is_none_or(|new| new.node.is_none())) else {
             continue;
         };
         let version = slots::version_for(pass, service, standing.slot, Some(old));
         if room::stays_for_room(pass, service, old, version) {
-            (standing.awaits_room, standing.awaits_node, standing.excluded) = (true, true, true);
+            standing.block(Blocker::Room);
+            standing.skip();
             pass.wait(service.id, standing.slot);
             // No room is freed when another replica that counted on it needs it no more.
             pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
@@ -254,7 +267,7 @@ fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
         let Some(node) = standing.goes.and_then(|old| node_of(pass.store, old)) else { continue };
         let broken = template.placement.constraints.iter().find(|constraint| !constraint.admits(node));
         // The release that is being left may be what fills the disk.
-        let full = node.facts.full_disk().filter(|_| standing.healthy && !is_way_back);
+        let full = node.facts.full_disk().filter(|_| standing.seen.healthy && !is_way_back);
         let lacks = broken.map(|broken| message!(DoesNotMeet { constraint: broken }));
         if let Some(lacks) = lacks.or_else(|| full.map(|full| message!(ReportsProblem { cause: full })))
             && let home = home::of(pass.store, service, template, standing.slot)
@@ -279,7 +292,7 @@ fn keep_for_lease(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
     if service.spec.template.container.lease.is_none() {
         return;
     }
-    for standing in standings.iter_mut().filter(|it| it.healthy && it.lacks_successor(service)) {
+    for standing in standings.iter_mut().filter(|it| it.seen.healthy && it.lacks_successor(service)) {
         if let Some(why) = lease::held_without_end(pass.store, service, standing.slot) {
             standing.hold_back(service, why);
         }
@@ -289,15 +302,18 @@ fn keep_for_lease(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
 /// A successor that is not restarted leaves its slot as it was before the move: without a pause the
 /// next one would be made at once, and so on without end.
 fn keep_between_tries(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
-    for standing in standings.iter_mut().filter(|it| it.healthy && it.stays.is_none() && !it.completed) {
-        let old = standing.goes.filter(|old| standing.leaves || old.moves);
+    for standing in standings
+        .iter_mut()
+        .filter(|it| it.seen.healthy && it.stays.is_none() && it.state != SlotState::Completed)
+    {
+        let old = standing.goes.filter(|old| standing.seen.leaves || old.moves);
         let Some((old, new)) = old.zip(standing.newest) else { continue };
         let version = slots::version_for(pass, service, standing.slot, Some(old));
         let is_try =
             |task: &&Task| has_ended_for_good(task) && task.template == version && task.created > old.created;
         let retry = new.since + RETRY_AFTER;
         if is_try(&new) && retry > pass.now {
-            standing.awaits_node = true;
+            standing.block(Blocker::Node);
             standing.tries = pass.store.tasks_of_slot(service.id, standing.slot).filter(is_try).count();
             pass.wake(retry, Key::Service(service.id));
         }
@@ -331,16 +347,17 @@ fn wake_at_deadline(pass: &mut Pass<'_>, service: &Service) {
 /// at once, as with stop-first: waiting would keep the node full, and makes no room. Not so in a
 /// drain that [waits for room](keep_without_room).
 fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>]) {
-    let mut serving = standings.iter().filter(|standing| standing.healthy).count();
+    let mut serving = standings.iter().filter(|standing| standing.seen.healthy).count();
     // A successor that fits nowhere may need the room of the last replica too.
     let is_tried = |it: &Standing<'_>| {
-        let is_hopeless = it.is_lost || it.is_refused() || (it.old_failure && it.overdue);
-        it.stays.is_some() && !it.healthy && !is_hopeless
+        let is_hopeless =
+            it.seen.is_lost || it.is_refused() || (it.seen.old_failure && it.state == SlotState::Overdue);
+        it.stays.is_some() && !it.seen.healthy && !is_hopeless
     };
-    let mut is_coming = standings.iter().any(|standing| standing.acted || is_tried(standing));
+    let mut is_coming = standings.iter().any(|standing| standing.is_decided() || is_tried(standing));
     for standing in standings {
-        let Some(old) = standing.goes.filter(|_| !standing.acted && !pass.is_full()) else { continue };
-        if standing.awaits_room {
+        let Some(old) = standing.goes.filter(|_| !standing.is_decided() && !pass.is_full()) else { continue };
+        if standing.blocker == Blocker::Room {
             continue;
         }
         if let Some(why) = standing.useless_move() {
@@ -353,15 +370,17 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
             continue;
         }
         // A completed successor is as good as a healthy one; it is no active task any more.
-        let succeeded = standing.good && (standing.stays.is_some() || standing.completed);
+        let succeeded =
+            standing.state.is_good() && (standing.stays.is_some() || standing.state == SlotState::Completed);
         let leaves = enforce::must_leave(pass.store, service, old);
-        let is_hopeless = (standing.stays.is_some() && standing.overdue) || standing.tries >= MAX_TRIES;
+        let is_hopeless =
+            (standing.stays.is_some() && standing.state == SlotState::Overdue) || standing.tries >= MAX_TRIES;
         let overdue = leaves.is_some() && is_hopeless;
         let idle = old.node.is_none() && standing.stays.is_some();
         // Whatever its parallelism, `auto` keeps the last replica until another one serves.
-        let is_last = standing.healthy && serving == 1 && is_coming;
+        let is_last = standing.seen.healthy && serving == 1 && is_coming;
         let yields = !is_last && yields(pass, service, standing);
-        (serving, is_coming) = (serving - usize::from(yields && standing.healthy), is_coming || yields);
+        (serving, is_coming) = (serving - usize::from(yields && standing.seen.healthy), is_coming || yields);
         let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields;
         let successor = standing.stays.filter(|_| succeeded && leaves.is_none() && !old.moves);
         if successor.is_some_and(|successor| standby::park(pass, service, old, successor)) {
@@ -379,42 +398,43 @@ fn yields(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
     let leaving = |task: &Task| !task.desired.has_container() && task.may_have_container();
     let mut others =
         pass.store.replicas_of_service(service.id).filter(|task| !is_on_lost_node(pass.store, task));
-    standing.needs_its_room && !standing.awaits_node && !others.any(leaving)
+    standing.seen.needs_its_room && !standing.is_blocked() && !others.any(leaving)
 }
 
 /// Starts replacements within the budget: unhealthy replicas first, then drained ones, then by slot.
 fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], delay: bool) {
-    let counted = || standings.iter().filter(|standing| !standing.excluded);
+    let counted = || standings.iter().filter(|standing| !standing.is_excluded());
     let most = usize::try_from(service.spec.update.parallelism.max(1)).unwrap_or(usize::MAX);
-    let mut in_flight = counted().filter(|standing| standing.in_flight).count();
+    let mut in_flight = counted().filter(|standing| standing.is_in_flight()).count();
     // A slot that completed on the wanted template is done, not down: it would hold the others back for ever.
-    let mut unhealthy = counted().filter(|standing| !standing.healthy && !standing.completed).count();
+    let mut unhealthy =
+        counted().filter(|standing| !standing.seen.healthy && standing.state != SlotState::Completed).count();
     let mut candidates: Vec<&Standing<'_>> =
         standings.iter().filter(|standing| standing.is_candidate(pass, service)).collect();
-    candidates.sort_by_key(|standing| (standing.healthy, !standing.leaves, standing.slot));
+    candidates.sort_by_key(|standing| (standing.seen.healthy, !standing.seen.leaves, standing.slot));
     let spares_healthy = has_only_failed(pass, service, standings);
     for standing in candidates {
-        let unbounded = standing.leaves && planted::is(Bug::DrainIgnoresFloor);
+        let unbounded = standing.seen.leaves && planted::is(Bug::DrainIgnoresFloor);
         if (in_flight >= most && !unbounded) || pass.is_full() {
             break;
         }
-        if (delay || (spares_healthy && standing.healthy)) && !standing.leaves {
+        if (delay || (spares_healthy && standing.seen.healthy)) && !standing.seen.leaves {
             continue;
         }
-        let old = standing.goes.filter(|_| pass.store.starts_first(service) && !standing.leaves);
+        let old = standing.goes.filter(|_| pass.store.starts_first(service) && !standing.seen.leaves);
         if let Some(at) = old.and_then(|old| unready::may_recover_until(pass, service, old)) {
             pass.wake(at, Key::Service(service.id));
             continue;
         }
-        let is_worth_keeping = standing.healthy
-            || (!standing.is_lost && !standing.leaves && standing.goes.is_some_and(is_coming_back));
+        let is_worth_keeping = standing.seen.healthy
+            || (!standing.seen.is_lost && !standing.seen.leaves && standing.goes.is_some_and(is_coming_back));
         let start_first =
             pass.store.starts_first(service) && is_worth_keeping && !is_alone(service, standing);
         if start_first {
             replace(pass, service, standing, true);
-        } else if !standing.healthy {
+        } else if !standing.seen.healthy {
             replace(pass, service, standing, false);
-        } else if !standing.leaves
+        } else if !standing.seen.leaves
             && needs::missing(pass.store, service).is_some()
             && !standing.goes.is_some_and(|old| room::is_in_the_way(pass.store, service, old))
         {
@@ -438,8 +458,8 @@ fn has_only_failed(pass: &Pass<'_>, service: &Service, standings: &[Standing<'_>
     let arrived = || standings.iter().filter(|it| it.stays.is_some_and(|task| pass.store.is_current(task)));
     service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Done)
         && service.spec.update.failure_action != FailureAction::Continue
-        && arrived().any(|standing| standing.given_up)
-        && !arrived().any(|standing| standing.good)
+        && arrived().any(|standing| standing.participation == Participation::GivenUp)
+        && !arrived().any(|standing| standing.state.is_good())
 }
 
 /// Whether a way back leaves a release that allows no second container. Whoever declares a new one

@@ -18,7 +18,11 @@ use model::{
 use planted::Bug;
 use store::Store;
 
-use super::{is_same, takes_new};
+use super::{
+    is_same,
+    state::{Activity, Blocker, Observations, Participation, SlotState},
+    takes_new,
+};
 use crate::{
     enforce, order,
     pass::Pass,
@@ -117,13 +121,13 @@ fn is_untried(store: &Store, service: &Service, task: &Task) -> bool {
         && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
 }
 
-/// What became of the wanted template in a slot. The flags are those of [`Standing`].
+/// What became of the wanted template in a slot.
 struct Arrival<'a> {
     /// The task that stays, or has ended on that template; none that is tried again.
     task: Option<&'a Task>,
-    ended_outdated: bool,
+    state: SlotState,
+    /// A task of the wanted template failed and is not restarted, alone or beside the old replica.
     failed_for_good: bool,
-    completed: bool,
 }
 
 impl<'a> Arrival<'a> {
@@ -149,12 +153,18 @@ impl<'a> Arrival<'a> {
         let arrived = arrived.filter(|_| !is_retried);
         let is_beside_old =
             |task: &Task| has_old && service.rollout.as_ref().is_some_and(|it| task.created >= it.started);
+        let state = if !quit && arrived.is_some_and(|task| task.observed.state == TaskState::Completed) {
+            SlotState::Completed
+        } else if occupant.is_some_and(|task| !current(&task) || is_retried) {
+            SlotState::EndedOutdated
+        } else {
+            SlotState::Pending
+        };
         Self {
             task: arrived,
-            ended_outdated: occupant.is_some_and(|task| !current(&task) || is_retried),
+            state,
             failed_for_good: arrived
                 .is_some_and(|task| has_failed(task) && (occupant.is_some() || is_beside_old(task))),
-            completed: !quit && arrived.is_some_and(|task| task.observed.state == TaskState::Completed),
         }
     }
 }
@@ -162,64 +172,24 @@ impl<'a> Arrival<'a> {
 /// What a slot looks like to the updater.
 pub(super) struct Standing<'a> {
     pub(super) slot: Slot,
-    /// This plan has decided something here already.
-    pub(super) acted: bool,
+    pub(super) state: SlotState,
+    pub(super) activity: Activity,
+    pub(super) participation: Participation,
+    pub(super) blocker: Blocker,
+    pub(super) seen: Observations,
     /// The task that is where and what it should be.
     pub(super) stays: Option<&'a Task>,
     /// The task to be replaced.
     pub(super) goes: Option<&'a Task>,
-    /// On a server there is one, or a successor that is not known to be healthy.
-    pub(super) is_untried_on_server: bool,
-    /// Its successor was healthy when last heard, and its node or engine has been down since.
-    pub(super) was_interrupted: bool,
-    /// Its successor is on trial, and its engine does not answer.
-    is_unwatched: bool,
-    /// The slot is kept by an ended task of an older template, or by one that is tried again.
-    pub(super) ended_outdated: bool,
-    /// A task of the wanted template failed and is not restarted, alone or beside the old replica.
-    failed_for_good: bool,
-    /// The newest task completed on the wanted template.
-    pub(super) completed: bool,
     /// Tasks that lost against a better one of their slot.
     pub(super) surplus: Vec<&'a Task>,
     pub(super) newest: Option<&'a Task>,
-    /// A container of the slot is still on its way out: a third one must not join it.
-    stopping: bool,
-    /// Some task of the slot is known to be healthy.
-    pub(super) healthy: bool,
-    /// The task that stays is healthy, for long enough; or it completed.
-    pub(super) good: bool,
-    /// Its move has begun and is not over.
-    pub(super) in_flight: bool,
-    /// It must leave its node.
-    pub(super) leaves: bool,
-    /// Its node is down.
-    pub(super) is_lost: bool,
-    /// Not counted: see the module's head.
-    pub(super) excluded: bool,
-    /// The rollout waits for its canaries, and this is none.
-    pub(super) held: bool,
     /// The rollout waits for the end of a freeze here.
     pub(super) frozen: Option<ClusterTime>,
-    /// The successor has no room but the old replica's, and nobody insisted on start-first.
-    pub(super) needs_its_room: bool,
-    /// Its node cannot run its successor yet: it is paused, its agent is outdated, it lacks a label,
-    /// or it lacks the new image and no waiting rollout holds the slot.
-    pub(super) awaits_node: bool,
-    /// Its successor can only go to a node whose agent is outdated.
-    pub(super) awaits_upgrade: bool,
-    /// Its drain was not forced, and no other node has room for it.
-    pub(super) awaits_room: bool,
-    /// Not counted because its new template did not become healthy here.
-    pub(super) given_up: bool,
-    /// The successor has had its time.
-    pub(super) overdue: bool,
     /// The successors that have ended for good in its move, during the pause after the last one.
     pub(super) tries: usize,
     /// Why the new template failed here.
     pub(super) failure: Option<Message>,
-    /// What is not healthy is no product of this rollout: it neither fails it nor is it in flight.
-    pub(super) old_failure: bool,
     /// When to look again.
     pub(super) next_look: Option<ClusterTime>,
 }
@@ -246,39 +216,32 @@ impl<'a> Standing<'a> {
         let for_room = goes.and(stays).and_then(|new| room_awaited_until(pass, service, new));
         let mut standing = Self {
             slot,
-            acted,
+            state: arrival.state,
+            activity: if acted { Activity::Decided } else { Activity::Idle },
+            participation: Participation::Counted,
+            blocker: Blocker::None,
+            seen: Observations {
+                healthy: !acted && tasks.active.iter().any(|task| is_healthy(pass.store, task)),
+                leaves: goes.is_some_and(|task| enforce::must_leave(pass.store, service, task).is_some()),
+                is_lost: !acted && goes.or(stays).is_some_and(|task| is_on_lost_node(pass.store, task)),
+                stopping: tasks.stopping.is_some() || leaving,
+                held: is_under_way(service) && keeps_its_own(pass, service, slot),
+                is_untried_on_server: goes
+                    .or(untried)
+                    .and_then(|task| node_of(pass.store, task))
+                    .is_some_and(|node| node.spec.class == NodeClass::Server),
+                was_interrupted: goes.is_none() && stays.is_some_and(was_interrupted),
+                needs_its_room: for_room.is_none()
+                    && goes.zip(stays).is_some_and(|pair| needs_its_room(pass, service, pair)),
+                old_failure: false,
+            },
             stays,
             goes,
-            is_untried_on_server: goes
-                .or(untried)
-                .and_then(|task| node_of(pass.store, task))
-                .is_some_and(|node| node.spec.class == NodeClass::Server),
-            was_interrupted: goes.is_none() && stays.is_some_and(was_interrupted),
-            is_unwatched: false,
-            ended_outdated: arrival.ended_outdated,
-            failed_for_good: arrival.failed_for_good,
-            completed: arrival.completed,
             surplus: if acted { Vec::new() } else { surplus },
             newest: tasks.newest,
-            stopping: tasks.stopping.is_some() || leaving,
-            healthy: !acted && tasks.active.iter().any(|task| is_healthy(pass.store, task)),
-            good: false,
-            in_flight: false,
-            leaves: goes.is_some_and(|task| enforce::must_leave(pass.store, service, task).is_some()),
-            is_lost: false,
-            excluded: false,
-            held: is_under_way(service) && keeps_its_own(pass, service, slot),
             frozen: frozen(pass, service, slot),
-            needs_its_room: for_room.is_none()
-                && goes.zip(stays).is_some_and(|pair| needs_its_room(pass, service, pair)),
-            awaits_node: false,
-            awaits_upgrade: false,
-            awaits_room: false,
-            given_up: false,
-            overdue: false,
             tries: 0,
             failure: None,
-            old_failure: false,
             next_look: None,
         };
         standing.watch(pass, service, &tasks, arrival.task, waited);
@@ -287,7 +250,7 @@ impl<'a> Standing<'a> {
         let on_trial = untried.or_else(|| stopped_for_release(pass.store, service, slot));
         let awaited = on_trial.and_then(|task| awaited_until(pass, service, node_of(pass.store, task)?));
         standing.next_look = standing.next_look.into_iter().chain(awaited).chain(for_room).min();
-        standing.classify(pass, service, may_lack_room, awaited.is_some());
+        standing.classify(pass, service, may_lack_room, awaited.is_some(), arrival.failed_for_good);
         standing
     }
 
@@ -295,7 +258,7 @@ impl<'a> Standing<'a> {
     fn may_lack_room(&self, store: &Store, service: &Service, tasks: &SlotTasks<'_>, may_skip: bool) -> bool {
         // Canaries by number cannot be done without.
         let is_canary = matches!(self.slot, Slot::Replica(_))
-            && !self.held
+            && !self.seen.held
             && service.rollout.as_ref().is_some_and(|it| it.holding().is_some());
         let never_had_room = may_skip && !is_canary && self.never_had_room(store, service, tasks);
         // That a good canary has lost its place says nothing of its release.
@@ -327,20 +290,24 @@ impl<'a> Standing<'a> {
                     since + service.spec.update.progress_deadline.max(allowed.unwrap_or_default()),
                 );
                 let slot = words::slot_name(pass.store, self.slot);
-                self.failure = self.overdue.then(|| message!(OldContainerDoesNotStop { slot }));
-                self.old_failure = self.held;
+                self.failure =
+                    (self.state == SlotState::Overdue).then(|| message!(OldContainerDoesNotStop { slot }));
+                self.seen.old_failure = self.seen.held;
             }
             return;
         };
-        if self.completed || (is_same(self.stays, task) && is_between_runs(service, task)) {
-            self.good = true;
+        if self.state == SlotState::Completed {
+            return;
+        }
+        if is_same(self.stays, task) && is_between_runs(service, task) {
+            self.state = SlotState::Ready;
             return;
         }
         if is_healthy(pass.store, task) && is_same(self.stays, task) {
             // One that was there before is none that the rollout has brought.
             let brought = service.rollout.as_ref().filter(|rollout| is_brought(pass.store, rollout, task));
             // One that follows late has no way back but the old replica beside it.
-            let is_late = !self.leaves && self.goes.is_some_and(|old| !pass.store.is_current(old));
+            let is_late = !self.seen.leaves && self.goes.is_some_and(|old| !pass.store.is_current(old));
             let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
                 Some(rollout) => {
                     let (since, watched) = (task.healthy_since.unwrap_or(task.since), service.spec.watched());
@@ -356,7 +323,9 @@ impl<'a> Standing<'a> {
             self.failure = self.early_end(pass, service, task);
             let given_up = slots::fault_beside_old(pass.store, service, task).filter(|_| is_late);
             // It has had its time, and holds up no other slot.
-            self.overdue = given_up.is_some();
+            if given_up.is_some() {
+                self.state = SlotState::Overdue;
+            }
             if let Some(fault) = self.fault(service, task).or(given_up) {
                 self.failure =
                     Some(message!(ReplicaFaulted { replica: self.place(pass, task) }).because(fault));
@@ -365,10 +334,12 @@ impl<'a> Standing<'a> {
                 return;
             }
             let is_on_trial = |it: &Rollout| !is_proven(it, task) && it.state != RolloutState::RollingBack;
-            self.is_unwatched = service.rollout.as_ref().is_some_and(is_on_trial)
-                && is_unwatched(pass.store, task, monitored);
-            self.was_interrupted |= self.is_unwatched;
-            self.good = monitored <= pass.now && !self.is_unwatched;
+            if service.rollout.as_ref().is_some_and(is_on_trial) && is_unwatched(pass.store, task, monitored)
+            {
+                (self.state, self.seen.was_interrupted) = (SlotState::Unobserved, true);
+            } else if monitored <= pass.now {
+                self.state = SlotState::Ready;
+            }
             self.next_look = (monitored > pass.now).then_some(monitored);
             return;
         }
@@ -386,15 +357,16 @@ impl<'a> Standing<'a> {
         self.expect_by(pass, begun + service.spec.healthy_within());
         // The time of one that waits for the old replica's room has not begun, and this very plan
         // may have given a node to one that waited.
-        let waits = self.needs_its_room || (self.acted && task.node.is_none());
+        let waits = self.seen.needs_its_room || (self.is_decided() && task.node.is_none());
         self.failure = self.failure_of(pass, service, task).filter(|_| !waits);
-        self.old_failure = self.held || rollout.is_some_and(|rollout| !is_brought(pass.store, rollout, task));
+        self.seen.old_failure =
+            self.seen.held || rollout.is_some_and(|rollout| !is_brought(pass.store, rollout, task));
     }
 
     /// A container that nothing checks, and that ended by itself while its replica was watched: how
     /// it was started does not matter, the next one is no better.
     fn early_end(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<Message> {
-        let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.held)?;
+        let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.seen.held)?;
         let brought = task.template == rollout.target && task.created >= rollout.begun();
         let container = &service.template_of(task.template).filter(|_| brought)?.container;
         if container.is_checked() || task.observed.health != Health::None {
@@ -420,7 +392,7 @@ impl<'a> Standing<'a> {
 
     /// What routers saw of a replica that this rollout brought.
     fn fault<'t>(&self, service: &Service, task: &'t Task) -> Option<&'t Message> {
-        let seen = is_under_way(service) && !self.held && !planted::is(Bug::FaultIgnored);
+        let seen = is_under_way(service) && !self.seen.held && !planted::is(Bug::FaultIgnored);
         let rollout = service.rollout.as_ref().filter(|_| seen)?;
         let brought = task.template == rollout.target && rollout.state != RolloutState::RollingBack;
         Some(&task.fault_since(rollout.begun()).filter(|_| brought)?.message)
@@ -435,8 +407,10 @@ impl<'a> Standing<'a> {
     }
 
     fn expect_by(&mut self, pass: &Pass<'_>, deadline: ClusterTime) {
-        self.overdue = deadline <= pass.now;
-        self.next_look = (!self.overdue).then_some(deadline);
+        self.next_look = (deadline > pass.now).then_some(deadline);
+        if self.next_look.is_none() {
+            self.state = SlotState::Overdue;
+        }
     }
 
     /// Since when the slot tries to become healthy on its template.
@@ -491,11 +465,13 @@ impl<'a> Standing<'a> {
             (TaskState::Running, Health::Unhealthy) => {
                 Some(message!(ReplicaUnhealthy { replica: place() }).because(cause))
             }
-            (TaskState::Running, Health::Unready) if self.overdue || !has_proved_itself(service, task) => {
+            (TaskState::Running, Health::Unready)
+                if self.state == SlotState::Overdue || !has_proved_itself(service, task) =>
+            {
                 Some(message!(ReplicaNotReady { replica: place() }).because(cause))
             }
             // It may have been healthy for days; that its node is down says nothing of its release.
-            _ if self.overdue && !is_on_lost_node(pass.store, task) => {
+            _ if self.state == SlotState::Overdue && !is_on_lost_node(pass.store, task) => {
                 let limit = service.spec.healthy_within().as_secs();
                 let why = match (task.observed.state, task.observed.health) {
                     (TaskState::Running, Health::Starting) if cause.is_empty() => {
@@ -510,23 +486,36 @@ impl<'a> Standing<'a> {
     }
 
     /// `is_awaited`: it counts although its node is down.
-    fn classify(&mut self, pass: &Pass<'_>, service: &Service, may_lack_room: bool, is_awaited: bool) {
+    fn classify(
+        &mut self,
+        pass: &Pass<'_>,
+        service: &Service,
+        may_lack_room: bool,
+        is_awaited: bool,
+        failed_for_good: bool,
+    ) {
         let active = self.goes.or(self.stays);
-        self.is_lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
+
         // Without its engine a global service's task could not be stopped. The others go first, and
         // when the engine stays away it is passed over.
-        let old =
-            self.goes.filter(|_| self.stays.is_none() && service.spec.mode == Mode::Global && !self.leaves);
+        let old = self
+            .goes
+            .filter(|_| self.stays.is_none() && service.spec.mode == Mode::Global && !self.seen.leaves);
         let engine = old.and_then(|old| node_of(pass.store, old)).map(|node| &node.facts);
-        self.awaits_node = engine.is_some_and(|it| !it.engine_ok);
+        if engine.is_some_and(|it| !it.engine_ok) {
+            self.block(Blocker::Node);
+        }
         // No other node gets a canary in place of one that a person is to judge.
         let is_judged =
             service.rollout.as_ref().is_some_and(slots::waits_for_a_person) && is_under_way(service);
-        let is_canary = is_judged && !self.held && self.goes.is_none() && self.healthy;
-        let own = self.stays.filter(|_| self.is_unwatched).and_then(|task| node_of(pass.store, task));
+        let is_canary = is_judged && !self.seen.held && self.goes.is_none() && self.seen.healthy;
+        let own = self
+            .stays
+            .filter(|_| self.state == SlotState::Unobserved)
+            .and_then(|task| node_of(pass.store, task));
         let has_lost_engine = own.is_some_and(|node| node.facts.engine_lost);
-        self.is_untried_on_server |= has_lost_engine;
-        let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.held);
+        self.seen.is_untried_on_server |= has_lost_engine;
+        let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.seen.held);
         let is_on_trial = self.stays.zip(rollout).is_some_and(|(task, rollout)| {
             task.node.is_some() && !is_on_lost_node(pass.store, task) && is_brought(pass.store, rollout, task)
         });
@@ -538,34 +527,74 @@ impl<'a> Standing<'a> {
             // That its node takes no further task says nothing of the one that is there.
             Mode::Global if is_on_trial => false,
             Mode::Global => !takes_new(pass, service, self) || engine.is_some_and(|it| it.engine_lost),
-            Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
+            Mode::Replicated(_) => self.seen.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
         let given_up = match is_under_way(service) {
-            true => self.failure.is_some() && (continues(service) || self.old_failure && self.overdue),
-            false => self.overdue || self.failed_for_good,
+            true => {
+                self.failure.is_some()
+                    && (continues(service) || self.seen.old_failure && self.state == SlotState::Overdue)
+            }
+            false => self.state == SlotState::Overdue || failed_for_good,
         };
         self.failure.take_if(|_| may_lack_room);
         let homeless = self.is_homeless(service) || may_lack_room;
-        self.excluded = unreachable || given_up || homeless;
-        self.given_up = given_up && !unreachable && !homeless;
-        let empty = active.is_none() && !self.ended_outdated && !self.completed;
-        let arriving = self.stays.is_some() && !self.good && !self.old_failure && !homeless;
+        if unreachable || homeless {
+            self.participation = Participation::Skipped;
+        } else if given_up {
+            self.participation = Participation::GivenUp;
+        }
+        let empty =
+            active.is_none() && self.state != SlotState::EndedOutdated && self.state != SlotState::Completed;
+        let arriving = self.stays.is_some() && !self.state.is_good() && !self.seen.old_failure && !homeless;
         let paired = self.stays.is_some() && self.goes.is_some();
         // The end of a standby says nothing of the canary beside it, whose soak would begin anew.
-        let soaks = self.good
+        let soaks = self.state.is_good()
             && service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::AwaitingPromotion);
-        self.in_flight = self.acted || empty || arriving || paired || (self.stopping && !soaks);
+        if self.activity == Activity::Idle && (empty || arriving || paired || (self.seen.stopping && !soaks))
+        {
+            self.activity = Activity::InFlight;
+        }
+    }
+
+    /// Whether the slot does not count towards the rollout's limits and its end.
+    pub(super) fn is_excluded(&self) -> bool {
+        self.participation != Participation::Counted
+    }
+
+    /// Passes the slot over, unless it was given up.
+    pub(super) fn skip(&mut self) {
+        if !self.is_excluded() {
+            self.participation = Participation::Skipped;
+        }
+    }
+
+    /// Keeps the successor from being started.
+    pub(super) fn block(&mut self, blocker: Blocker) {
+        self.blocker = self.blocker.max(blocker);
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocker != Blocker::None
+    }
+
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.activity != Activity::Idle
+    }
+
+    /// Whether the present plan has decided something in the slot.
+    pub(super) fn is_decided(&self) -> bool {
+        self.activity == Activity::Decided
     }
 
     /// Whether the rollout's template failed here, and the slot was not given up.
     pub(super) fn fails_rollout(&self) -> bool {
-        self.failure.is_some() && !self.excluded && !self.old_failure
+        self.failure.is_some() && !self.is_excluded() && !self.seen.old_failure
     }
 
     /// Leaves a slot out in which the rollout's template failed.
     pub(super) fn give_up(&mut self) {
         if self.fails_rollout() {
-            (self.excluded, self.given_up) = (true, true);
+            self.participation = Participation::GivenUp;
         }
     }
 
@@ -622,36 +651,36 @@ impl<'a> Standing<'a> {
     }
 
     pub(super) fn is_refused(&self) -> bool {
-        !self.acted && self.stays.is_some_and(fits_nowhere)
+        !self.is_decided() && self.stays.is_some_and(fits_nowhere)
     }
 
     /// Whether its replacement may begin. Where an update was given up the old task goes on, but not on a node that it must
     /// leave: a drain ends.
     pub(super) fn is_candidate(&self, pass: &Pass<'_>, service: &Service) -> bool {
-        if self.excluded && !(self.given_up && self.leaves) {
+        if self.is_excluded() && !(self.participation == Participation::GivenUp && self.seen.leaves) {
             return false;
         }
-        let outdated = self.goes.is_some() || self.ended_outdated;
+        let outdated = self.goes.is_some() || self.state == SlotState::EndedOutdated;
         outdated
             && self.stays.is_none()
-            && !self.awaits_node
-            && !self.stopping
-            && !self.completed
-            && !self.acted
+            && !self.is_blocked()
+            && !self.seen.stopping
+            && self.state != SlotState::Completed
+            && !self.is_decided()
             && takes_new(pass, service, self)
     }
 
     /// Whether a replica that may stay on its node needs a successor that is yet to be made.
     pub(super) fn lacks_successor(&self, service: &Service) -> bool {
-        (self.goes.is_some() && self.stays.is_none() && !self.leaves && !self.acted)
+        (self.goes.is_some() && self.stays.is_none() && !self.seen.leaves && !self.is_decided())
             && service.spec.mode != Mode::Global
     }
 
     /// Leaves a replica running whose successor its node cannot run; a release that is due here
     /// fails.
     pub(super) fn hold_back(&mut self, service: &Service, why: Message) {
-        self.awaits_node = true;
-        if is_under_way(service) && !self.excluded && self.frozen.is_none() {
+        self.block(Blocker::Node);
+        if is_under_way(service) && !self.is_excluded() && self.frozen.is_none() {
             self.fail_ahead(service, why);
         }
     }
