@@ -144,7 +144,7 @@ async fn state(registry: &mut Registry, caller: &Caller) -> Result<(), ApiError>
     if let Answer::Volumes(volumes) = caller.look(Question::List(ObjectKind::Volume)).await? {
         backups(registry, &volumes);
     }
-    if let Answer::Crons(all) = caller.look(Question::ListCrons).await? {
+    if let Answer::Crons(all) = caller.look(Question::List(ObjectKind::Cron)).await? {
         crons(registry, &all);
     }
     Ok(())

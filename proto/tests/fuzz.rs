@@ -48,6 +48,7 @@ fn fuzz_objects() {
         actor: ann,
         command: create,
         origin: Default::default(),
+        is_admitted: false,
     };
     let reply = Reply { response: Response::Services(Vec::new()), index: 4, stale: true };
     let samples = [

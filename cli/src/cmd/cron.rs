@@ -1,6 +1,7 @@
 //! `cron …`
 
 use model::{
+    cluster::{Object, ObjectKind},
     request::Request,
     service::{
         ServiceSpec,
@@ -9,7 +10,7 @@ use model::{
     validate::{lint_service, validate_cron},
 };
 
-use super::{Session, job, made, remove};
+use super::{Session, job, made};
 use crate::{
     args::{CronCommand, CronSet, Names},
     client::Client,
@@ -42,7 +43,7 @@ pub async fn run(session: &Session, command: CronCommand) -> Result<Code, Failur
             return job::begun(session, &client, (id, &job), index, &wait).await;
         }
         CronCommand::Rm(Names { names }) => {
-            remove(session, &session.client()?, &names, Request::RemoveCron).await?;
+            crate::cmd::delete(session, &session.client()?, ObjectKind::Cron, &names).await?;
         }
     }
     Ok(Code::DONE)
@@ -65,7 +66,7 @@ async fn set(session: &Session, set: &CronSet) -> Result<(), Failure> {
 pub(super) async fn declare(client: &Client, mut spec: CronSpec) -> Result<(), Failure> {
     spec.suspended |=
         crons(client).await?.iter().any(|cron| cron.spec.name == spec.name && cron.spec.suspended);
-    client.change(Request::SetCron(spec.into())).await.map(drop)
+    client.change(Request::put(Object::Cron(spec.into()))).await.map(drop)
 }
 
 async fn suspend(session: &Session, name: String, suspended: bool) -> Result<(), Failure> {
@@ -87,5 +88,5 @@ async fn show(session: &Session, client: &Client, name: &str) -> Result<(), Fail
 /// # Errors
 /// They cannot be read.
 pub async fn crons(client: &Client) -> Result<Vec<Cron>, Failure> {
-    client.ask(Request::ListCrons).await
+    client.ask(Request::List(ObjectKind::Cron)).await
 }

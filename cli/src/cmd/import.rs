@@ -10,6 +10,7 @@ use declaration::swarm;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
 use model::{
+    cluster::ObjectKind,
     node::Availability,
     request::{ItemView, NetworkView, NodeChange, NodeView, Request, ServiceRow},
     service::{
@@ -240,7 +241,7 @@ impl Import {
     }
 
     async fn networks(&self) -> Result<Vec<Step>, Failure> {
-        let there: Vec<NetworkView> = self.client.ask(Request::ListNetworks).await?;
+        let there: Vec<NetworkView> = self.client.ask(Request::List(ObjectKind::Network)).await?;
         let there: Vec<String> = there.into_iter().map(|view| view.network.spec.name).collect();
         let mut steps = Vec::new();
         for network in &self.swarm.networks {
@@ -264,7 +265,7 @@ impl Import {
         let mut steps = Vec::new();
         for (kind, all) in [(ItemKind::Config, &self.swarm.configs), (ItemKind::Secret, &self.swarm.secrets)]
         {
-            let there: Vec<ItemView> = self.client.ask(Request::ListItems(kind)).await?;
+            let there: Vec<ItemView> = self.client.ask(Request::List(ObjectKind::Item(kind))).await?;
             let there: Vec<String> = there.into_iter().map(|item| item.spec.name).collect();
             let (list, key) = match kind {
                 ItemKind::Config => ("/ContainerSpec/Configs", "ConfigID"),

@@ -3,7 +3,7 @@
 use std::{io::Read as _, path::Path, time::Duration};
 
 use model::{
-    cluster::sealed::Clear,
+    cluster::{Object, ObjectKind, sealed::Clear},
     command::Answer,
     request::{ErrorCode, ItemView, KeysView, Request},
     service::{
@@ -95,7 +95,7 @@ async fn create(
     let labels = labels.map_err(|wrong| Failure::invalid(format!("--label: {wrong}")))?;
     let value = read(kind, &create.file)?;
     let spec = ItemSpec { kind, name: create.name.clone(), labels, template };
-    session.client()?.change(Request::CreateItem { spec, value }).await?;
+    session.client()?.change(Request::put(Object::Item { spec, value })).await?;
     session.print(&serde_json::json!({ "name": create.name, "version": 1 }), || create.name.clone());
     Ok(Code::DONE)
 }
@@ -164,13 +164,13 @@ pub fn newer(item: &ItemView, mount: &FileMount) -> Option<u64> {
 }
 
 async fn list(session: &Session, kind: ItemKind, flags: &ListFlags) -> Result<Code, Failure> {
-    let views: Vec<ItemView> = session.client()?.ask(Request::ListItems(kind)).await?;
+    let views: Vec<ItemView> = session.client()?.ask(Request::List(ObjectKind::Item(kind))).await?;
     session.list(flags, &views, |view| view.spec.name.clone(), || items::items(&views))?;
     Ok(Code::DONE)
 }
 
 async fn remove(session: &Session, kind: ItemKind, names: &[String]) -> Result<Code, Failure> {
-    super::remove(session, &session.client()?, names, |name| Request::RemoveItem { kind, name }).await?;
+    super::delete(session, &session.client()?, ObjectKind::Item(kind), names).await?;
     Ok(Code::DONE)
 }
 

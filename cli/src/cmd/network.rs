@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use model::{
-    cluster::ClusterSettings,
+    cluster::{ClusterSettings, Object, ObjectKind},
     request::{ClusterStatus, NetworkView, Request},
     traffic::network::NetworkSpec,
 };
 
-use super::{Session, remove};
+use super::Session;
 use crate::{
     args::{NetworkCommand, PoolCommand},
     client::{Client, unexpected},
@@ -26,13 +26,13 @@ pub async fn run(session: &Session, command: NetworkCommand) -> Result<Code, Fai
         NetworkCommand::Create { name, label, internal, default } => {
             let labels = label.into_iter().collect();
             let spec = NetworkSpec { name: name.clone(), labels, internal, default };
-            client.change(Request::CreateNetwork(spec)).await?;
+            client.change(Request::put(Object::Network(spec))).await?;
             let views = views(&client, Request::GetNetwork(name)).await?;
             let id = views.first().map(|view| view.network.id.to_string()).unwrap_or_default();
             session.print(&views.first(), || id);
         }
         NetworkCommand::Ls(flags) => {
-            let mut views = views(&client, Request::ListNetworks).await?;
+            let mut views = views(&client, Request::List(ObjectKind::Network)).await?;
             views.sort_by(|one, other| one.network.spec.name.cmp(&other.network.spec.name));
             let id = |view: &NetworkView| view.network.id.to_string();
             session.list(&flags, &views, id, || rows::networks(&views))?;
@@ -43,10 +43,11 @@ pub async fn run(session: &Session, command: NetworkCommand) -> Result<Code, Fai
             session.print(view, || rows::network(view));
         }
         NetworkCommand::Rm { networks } => {
-            remove(session, &client, &networks, Request::RemoveNetwork).await?;
+            crate::cmd::delete(session, &client, ObjectKind::Network, &networks).await?;
         }
         NetworkCommand::Pool(PoolCommand::Show) => {
-            let (settings, views) = (settings(&client).await?, views(&client, Request::ListNetworks).await?);
+            let (settings, views) =
+                (settings(&client).await?, views(&client, Request::List(ObjectKind::Network)).await?);
             let taken = views.iter().filter(|view| settings.pool.holds(view.network.base)).count();
             session.print(&settings.pool, || rows::pool(&settings.pool, taken));
         }

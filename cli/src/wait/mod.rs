@@ -17,6 +17,7 @@ use std::{
 use converge::{Expected, Judgement, Nodes, Verdict};
 use futures_util::FutureExt as _;
 use model::{
+    cluster::ObjectKind,
     event::{Event, EventKind, Revision},
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeState},
@@ -531,7 +532,7 @@ pub async fn warn_of_needs(client: &Client, removed: &[&str]) {
             output::warn(format!("service {name} needs {gone}, and starts no new replica without it"));
         }
     }
-    let crons: Vec<Cron> = client.ask(Request::ListCrons).await.unwrap_or_default();
+    let crons: Vec<Cron> = client.ask(Request::List(ObjectKind::Cron)).await.unwrap_or_default();
     for CronSpec { name, job, .. } in crons.iter().map(|cron| &*cron.spec) {
         for gone in job.needs.iter().filter(|name| removed.contains(&name.as_str())) {
             output::warn(format!("cron {name} needs {gone}, and its runs wait for it"));

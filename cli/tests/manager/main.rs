@@ -19,6 +19,7 @@ use std::{
 
 use fake::{Ended, Manager, Site, service_event, task_runs, within};
 use model::{
+    cluster::{Object, ObjectKind},
     command::Answer,
     event::ObjectChange,
     id::{CronId, Generation, NodeId, TaskId},
@@ -234,9 +235,9 @@ async fn a_stack_that_could_not_be_taken_back_is_not_said_to_be_as_before() {
     for (removes, state) in [(true, "as they were before"), (false, "may be deployed in part")] {
         let script = move |request: &Request, _| match request {
             Request::ListServices => Ok(Response::Services(Vec::new())),
-            Request::ListNetworks => Ok(Response::Networks(Vec::new())),
-            Request::ListItems(_) => Ok(Response::Items(Vec::new())),
-            Request::ListCrons => Ok(Response::Crons(Vec::new())),
+            Request::List(ObjectKind::Network) => Ok(Response::Networks(Vec::new())),
+            Request::List(ObjectKind::Item(_)) => Ok(Response::Items(Vec::new())),
+            Request::List(ObjectKind::Cron) => Ok(Response::Crons(Vec::new())),
             Request::List(_) => Ok(Response::Policies(Vec::new())),
             Request::CreateService(spec) if spec.name == "app_b" => {
                 Err(ApiError::new(ErrorCode::Invalid, message!(LoggedError { detail: "no" })))
@@ -259,9 +260,9 @@ async fn a_stack_that_is_deployed_again_during_its_removal_keeps_the_rest() {
     let script = move |request: &Request, _| match request {
         // Before the removal the old one, after it a new one.
         Request::ListServices => Ok(Response::Services(vec![row.clone()])),
-        Request::ListNetworks => Ok(Response::Networks(Vec::new())),
-        Request::ListItems(_) => Ok(Response::Items(Vec::new())),
-        Request::ListCrons => Ok(Response::Crons(Vec::new())),
+        Request::List(ObjectKind::Network) => Ok(Response::Networks(Vec::new())),
+        Request::List(ObjectKind::Item(_)) => Ok(Response::Items(Vec::new())),
+        Request::List(ObjectKind::Cron) => Ok(Response::Crons(Vec::new())),
         Request::ListNodes => Ok(Response::Nodes(Vec::new())),
         Request::GetService(_) if removed.load(Ordering::SeqCst) => {
             Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "it is gone" })))
@@ -284,9 +285,9 @@ async fn a_stack_gets_the_warnings_that_its_services_would_get() {
     std::fs::write(&file, "services: { a: { image: 'a:latest' } }").expect("written");
     let script = |request: &Request, _| match request {
         Request::ListServices => Ok(Response::Services(Vec::new())),
-        Request::ListNetworks => Ok(Response::Networks(Vec::new())),
-        Request::ListItems(_) => Ok(Response::Items(Vec::new())),
-        Request::ListCrons => Ok(Response::Crons(Vec::new())),
+        Request::List(ObjectKind::Network) => Ok(Response::Networks(Vec::new())),
+        Request::List(ObjectKind::Item(_)) => Ok(Response::Items(Vec::new())),
+        Request::List(ObjectKind::Cron) => Ok(Response::Crons(Vec::new())),
         Request::List(_) => Ok(Response::Policies(Vec::new())),
         Request::CreateService(_) => {
             Err(ApiError::new(ErrorCode::Invalid, message!(LoggedError { detail: "no" })))
@@ -307,12 +308,12 @@ async fn a_stack_that_is_deployed_again_waits_for_replicas_that_still_stop() {
     let line = format!("stack deploy -c {} app", file.display());
     let empty = |request: &Request| match request {
         Request::ListServices => Ok(Response::Services(Vec::new())),
-        Request::ListNetworks => Ok(Response::Networks(Vec::new())),
-        Request::ListItems(_) => Ok(Response::Items(Vec::new())),
-        Request::ListCrons => Ok(Response::Crons(Vec::new())),
+        Request::List(ObjectKind::Network) => Ok(Response::Networks(Vec::new())),
+        Request::List(ObjectKind::Item(_)) => Ok(Response::Items(Vec::new())),
+        Request::List(ObjectKind::Cron) => Ok(Response::Crons(Vec::new())),
         Request::ListNodes => Ok(Response::Nodes(Vec::new())),
         Request::List(_) => Ok(Response::Policies(Vec::new())),
-        Request::CreateNetwork(_) => Ok(changed()),
+        Request::Put { object: Object::Network(_), .. } => Ok(changed()),
         _ => Err(ApiError::new(ErrorCode::Invalid, message!(LoggedError { detail: "no" }))),
     };
     let first = site.manager(Vec::new(), move |request, _| empty(request)).await;
@@ -380,11 +381,11 @@ async fn a_stacks_secret_is_removed_when_the_ended_runs_of_its_cron_are_gone() {
     let script = move |request: &Request, _| match (request, goes.load(Ordering::SeqCst)) {
         (Request::ListServices, true) => Ok(Response::Services(vec![row.clone()])),
         (Request::ListServices, false) => Ok(Response::Services(Vec::new())),
-        (Request::ListCrons, _) => Ok(Response::Crons(vec![cron.clone()])),
-        (Request::ListNetworks, _) => Ok(Response::Networks(Vec::new())),
-        (Request::ListItems(ItemKind::Secret), _) => Ok(Response::Items(vec![secret.clone()])),
-        (Request::ListItems(_), _) => Ok(Response::Items(Vec::new())),
-        (Request::RemoveCron(_), _) => {
+        (Request::List(ObjectKind::Cron), _) => Ok(Response::Crons(vec![cron.clone()])),
+        (Request::List(ObjectKind::Network), _) => Ok(Response::Networks(Vec::new())),
+        (Request::List(ObjectKind::Item(ItemKind::Secret)), _) => Ok(Response::Items(vec![secret.clone()])),
+        (Request::List(ObjectKind::Item(_)), _) => Ok(Response::Items(Vec::new())),
+        (Request::Delete { kind: ObjectKind::Cron, .. }, _) => {
             goes.store(true, Ordering::SeqCst);
             Ok(changed())
         }
@@ -392,10 +393,10 @@ async fn a_stacks_secret_is_removed_when_the_ended_runs_of_its_cron_are_gone() {
             goes.store(false, Ordering::SeqCst);
             Err(ApiError::new(ErrorCode::NotFound, message!(LoggedError { detail: "gone" })))
         }
-        (Request::RemoveItem { .. }, true) => {
+        (Request::Delete { kind: ObjectKind::Item(_), .. }, true) => {
             Err(ApiError::new(ErrorCode::Conflict, message!(LoggedError { detail: "a run mounts it" })))
         }
-        (Request::RemoveItem { .. }, false) => Ok(changed()),
+        (Request::Delete { kind: ObjectKind::Item(_), .. }, false) => Ok(changed()),
         (request, _) => unexpected(request),
     };
     let site = Site::new();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use model::{
     access::identity::Identity,
+    cluster::ObjectKind,
     id::{CronId, Generation, MemberId, ServiceId},
     request::{Request, Response, ServiceRow},
     service::{
@@ -77,7 +78,7 @@ async fn a_drain_between_two_runs_of_a_cron_names_its_volume() {
         Ok(match request {
             Request::GetNode(_) => Response::Node(node.clone().into()),
             Request::ListServices => Response::Services(Vec::new()),
-            Request::ListCrons => Response::Crons(vec![cron.clone()]),
+            Request::List(ObjectKind::Cron) => Response::Crons(vec![cron.clone()]),
             Request::GetStatus => Response::Status(status().into()),
             _ => changed(),
         })

@@ -9,6 +9,7 @@ use std::{
 };
 
 use model::{
+    cluster::ObjectKind,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     service::{Mode, Service, Slot, task::Task},
     time::ClusterTime,
@@ -163,10 +164,11 @@ impl Control {
             Change::Cron(id) => {
                 self.crons.insert(*id);
             }
-            // Freezes are the cluster's.
-            Change::Cluster => self.cluster = true,
+            Change::Cluster | Change::Object(ObjectKind::Freeze | ObjectKind::Volume, _) => {
+                self.cluster = true
+            }
             // Each decision compares the managers' version anyway.
-            Change::Member(_) | Change::Network(_) | Change::Items => {}
+            Change::Member(_) | Change::Network(_) | Change::Object(..) => {}
         }
     }
 

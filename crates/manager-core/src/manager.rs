@@ -157,7 +157,7 @@ impl Manager {
             self.members.leader_deadline(),
             self.auth.leader_deadline(),
             self.agents.leader_deadline(),
-            self.scheduler.leader_deadline(self.raft.space()).filter(|_| !is_restore_pending),
+            self.scheduler.leader_deadline(self.raft.space(), &self.effects).filter(|_| !is_restore_pending),
             self.images.leader_deadline(),
             self.routing.leader_deadline(is_restore_pending),
             self.volumes.leader_deadline().filter(|_| !is_restore_pending),

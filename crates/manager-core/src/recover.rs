@@ -106,7 +106,14 @@ fn alone(
     };
     let member = MemberId(cluster.last_member.0 + MEMBER_GAP);
     let (at, actor) = (state.time().next(wall), || Identity::Manager(member));
-    let entry = |command| Entry { at, request: None, actor: actor(), command, origin: Default::default() };
+    let entry = |command| Entry {
+        at,
+        request: None,
+        actor: actor(),
+        command,
+        origin: Default::default(),
+        is_admitted: false,
+    };
     let address = address.to_owned();
     state.apply(
         index + 1,

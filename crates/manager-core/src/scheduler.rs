@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use control::{Control, Fetch};
 use model::{
+    access::identity::Identity,
     command::{Command, Decision, Rejection},
     id::NodeId,
-    service::Service,
+    service::{Service, cron::CronStep},
     status::Message,
     time::{ClusterTime, Instant},
 };
@@ -62,9 +63,10 @@ impl Scheduler {
 
     /// When the next decision is due. While the disk is full nothing is decided; free space comes
     /// as an event.
-    pub(crate) fn leader_deadline(&self, space: SpaceState) -> Option<Instant> {
+    pub(crate) fn leader_deadline(&self, space: SpaceState, effects: &Effects) -> Option<Instant> {
         let lead = self.lead.as_ref()?;
-        lead.decide_at.filter(|_| !lead.deciding && space != SpaceState::Exhausted)
+        let may_decide = !lead.deciding && space != SpaceState::Exhausted;
+        lead.decide_at.filter(|_| may_decide && !effects.proposals().changes_policies())
     }
 
     /// The state has all that a node has reported.
@@ -120,18 +122,20 @@ impl Scheduler {
         let Some(lead) = &mut self.lead else { return };
         let due = lead.stale || lead.decide_at.is_some_and(|at| at <= mono);
         let busy = lead.deciding && !planted::rarely(Rare::DecideTwice);
-        if busy || !due || raft.space() == SpaceState::Exhausted {
+        // The runs of crons are judged by the policies.
+        if busy || !due || raft.space() == SpaceState::Exhausted || effects.proposals().changes_policies() {
             return;
         }
         let nodes = lead.control.nodes_relied_on(store);
         let silent = nodes.into_iter().filter(|node| agents.is_silent(raft, *node)).collect();
         lead.control.set_silent(silent);
-        let plan = lead.control.decide(store, now, effects);
+        let mut plan = lead.control.decide(store, now, effects);
         lead.stale = false;
         lead.decide_at = plan.wake_at.map(|at| mono + until(now, at));
         if plan.decisions.is_empty() {
             return;
         }
+        judge_runs(raft, &mut plan.decisions);
         lead.deciding = true;
         effects.propose_own(Command::Decide(plan.decisions), Purpose::Decide);
     }
@@ -148,6 +152,18 @@ impl Scheduler {
             if let Some(decision) = decisions.get(*position) {
                 lead.control.mark(&subject(decision));
             }
+        }
+    }
+}
+
+/// Marks the runs of crons that the policies forbid.
+fn judge_runs(raft: &Raft, decisions: &mut [Decision]) {
+    let (store, actor) = (raft.store(), Identity::Manager(raft.config().member));
+    for decision in decisions {
+        if let Decision::RunCron { cron, step: CronStep::Start { refusal, .. }, .. } = decision
+            && let Some(cron) = store.cron(*cron).filter(|_| store.is_policed())
+        {
+            *refusal = store.admits_run(&actor, cron).err().map(|rejection| rejection.message());
         }
     }
 }

@@ -88,7 +88,10 @@ impl Databases {
         if store.item(ItemKind::Secret, REPOSITORY).is_none() {
             let (kind, name) = (ItemKind::Secret, REPOSITORY.into());
             let spec = ItemSpec { kind, name, labels: [].into(), template: false };
-            return Some(Request::CreateItem { spec, value: Clear::new(format!("{CANARY} repository")) });
+            return Some(Request::put(Object::Item {
+                spec,
+                value: Clear::new(format!("{CANARY} repository")),
+            }));
         }
         if cluster.settings.volume_repository.is_empty() {
             let (volume_repository, volume_homes) = (REPOSITORY.into(), [].into());

@@ -5,7 +5,7 @@
 
 use model::{
     access::{UserChange, UserRole, UserSpec, identity::Identity},
-    cluster::Object,
+    cluster::{Object, ObjectKind},
     command::Answer,
     id::UserId,
     node::freeze::{FreezeSpec, Window},
@@ -59,18 +59,18 @@ impl Guests {
                 let change = UserChange { roles: Some(roles), ..UserChange::default() };
                 (operator, Request::UpdateUser { user: name, change })
             }
-            2 => (operator, Request::RemoveUser(name)),
+            2 => (operator, Request::delete(ObjectKind::User, name)),
             _ => (Identity::User { id, name }, self.harmless()),
         })
     }
 
     fn newcomer(&mut self) -> Request {
         self.made += 1;
-        Request::CreateUser(UserSpec {
+        Request::put(Object::User(UserSpec {
             name: format!("guest-{}", self.made),
             roles: vec![UserRole::Operator],
             life: model::access::DEFAULT_LIFE,
-        })
+        }))
     }
 
     fn harmless(&mut self) -> Request {
@@ -91,11 +91,11 @@ impl Guests {
     ) -> Option<String> {
         let Ok(Reply { response: Response::Changed { answer, index }, .. }) = result else { return None };
         let guest = match (identity, request, answer) {
-            (_, Request::CreateUser(spec), Answer::User { id }) => {
+            (_, Request::Put { object: Object::User(spec), .. }, Answer::User { id }) => {
                 self.known.push(Guest { id: *id, name: spec.name.clone(), removed: None, applied: 0 });
                 return None;
             }
-            (_, Request::RemoveUser(name), _) => {
+            (_, Request::Delete { kind: ObjectKind::User, name }, _) => {
                 let guest = self.known.iter_mut().find(|guest| guest.name == *name)?;
                 guest.removed.get_or_insert(*index);
                 guest

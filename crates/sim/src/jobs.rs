@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use model::{
+    cluster::{Object, ObjectKind},
     request::Request,
     service::{
         Mode, RestartPolicy, ServiceSpec,
@@ -44,12 +45,12 @@ impl Jobs {
             52..54 => Request::ScaleServices(vec![(job.to_owned(), 2)]),
             54..80 => {
                 let spec = ServiceSpec { name: String::new(), ..self.job(base(job)) };
-                Request::SetCron(Arc::new(self.cron(cron, spec)))
+                Request::put(Object::Cron(Arc::new(self.cron(cron, spec))))
             }
-            80..84 => Request::RemoveCron(cron),
+            80..84 => Request::delete(ObjectKind::Cron, cron),
             84..90 => Request::SuspendCron { name: cron, suspended: self.rng.permille(300) },
             90..97 => Request::RunCron(cron),
-            _ => Request::ListCrons,
+            _ => Request::List(ObjectKind::Cron),
         })
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use manager_core::{LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 use model::{
     access::identity::Identity,
-    cluster::Object,
+    cluster::{Object, ObjectKind},
     id::UserId,
     login::{Directory, LogInRequest, LoginMethodSpec, Password, People, Proof, Provider},
     node::freeze::{FreezeSpec, Window},
@@ -107,13 +107,13 @@ impl Logins {
             rules: vec![rule.parse().expect("a rule")],
             life: self.rng.span(2_000, 20_000).max(Duration::from_secs(1)),
         });
-        Request::SetLoginMethod { spec, password: None }
+        Request::put(Object::LoginMethod { spec, password: None })
     }
 
     fn change(&mut self) -> Request {
         let name = *self.rng.pick(&METHODS).expect("not empty");
         let removed = self.rng.permille(350);
-        if removed { Request::RemoveLoginMethod(name.to_owned()) } else { self.declare(name) }
+        if removed { Request::delete(ObjectKind::LoginMethod, name) } else { self.declare(name) }
     }
 
     fn log_in(&mut self) -> Request {

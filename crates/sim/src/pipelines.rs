@@ -8,6 +8,7 @@ use model::{
         deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
         identity::Identity,
     },
+    cluster::{Object, ObjectKind},
     command::Answer,
     id::DeployTokenId,
     request::{ApiError, Reply, Request, Response},
@@ -49,7 +50,7 @@ impl Pipelines {
         };
         let spec = self.tokens[&id].spec.clone();
         if self.rng.permille(60) {
-            return Some((admin, Request::RemoveDeployToken(spec.name)));
+            return Some((admin, Request::delete(ObjectKind::DeployToken, spec.name)));
         }
         let request = if self.rng.permille(350) {
             attack(&mut self.rng, &mut self.made, &spec)
@@ -71,12 +72,12 @@ impl Pipelines {
         let reply = result.as_ref().ok()?;
         match (request, &reply.response) {
             (
-                Request::CreateDeployToken { spec, .. },
+                Request::Put { object: Object::DeployToken { spec, .. }, .. },
                 Response::Changed { answer: Answer::DeployToken { id, .. }, .. },
             ) if !matches!(identity, Identity::Bearer(_)) => {
                 self.tokens.entry(*id).or_insert(Token { spec: (**spec).clone(), removed: None });
             }
-            (Request::RemoveDeployToken(name), _) => {
+            (Request::Delete { kind: ObjectKind::DeployToken, name }, _) => {
                 let named = self.tokens.values_mut().find(|token| token.spec.name == *name);
                 named.into_iter().for_each(|token| _ = token.removed.get_or_insert(now));
             }
@@ -102,7 +103,7 @@ fn create(rng: &mut SimRng, made: &mut u64) -> Request {
         allow: DeployVerb::ALL.into(),
     };
     let ttl = rng.span(2_000, 40_000).max(Duration::from_secs(1));
-    Request::CreateDeployToken { spec: Box::new(spec), ttl, digest: TokenDigest([1; 32]) }
+    Request::put(Object::DeployToken { spec: Box::new(spec), ttl, digest: TokenDigest([1; 32]) })
 }
 
 /// What a token for a service allows.

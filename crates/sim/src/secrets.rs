@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::{Object, sealed::Clear},
+    cluster::{Object, ObjectKind, sealed::Clear},
     registry::{Login, RegistrySpec, Secret},
     request::Request,
     service::{
@@ -54,7 +54,7 @@ impl Secrets {
             self.made += 1;
             let name = SECRETS[self.made - 1].to_owned();
             let spec = ItemSpec { kind: ItemKind::Secret, name, labels: [].into(), template: false };
-            return Some(Request::CreateItem { spec, value: self.value() });
+            return Some(Request::put(Object::Item { spec, value: self.value() }));
         }
         Some(match self.rng.range(0, 99) {
             0..35 => Request::CreateService(Arc::new(self.mounting(base(keeper)))),
@@ -70,10 +70,10 @@ impl Secrets {
             }
             75..85 => Request::RollbackService(keeper.to_owned()),
             85..90 => Request::RemoveService(keeper.to_owned()),
-            90..93 => Request::RemoveItem { kind: ItemKind::Secret, name: secret },
+            90..93 => Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: secret },
             93..97 => Request::RotateKey,
             97..99 => Request::put(Object::Registry(Box::new(self.registry()))),
-            _ => Request::ListItems(ItemKind::Secret),
+            _ => Request::List(ObjectKind::Item(ItemKind::Secret)),
         })
     }
 

@@ -1,5 +1,5 @@
-//! What a command asks of the policies: which declaration comes, in which way, in place of which. The leader asks before it proposes, and
-//! every manager asks again when it applies the entry: a policy that was set in between holds (invariant I22).
+//! What the policies say about a command. The leader asks before it proposes the command, and while a
+//! change of the policies is on its way the command waits (invariant I22).
 //!
 //! A new command has to be named here: what brings a declaration and is not judged would be a way around every policy.
 
@@ -48,10 +48,24 @@ impl Store {
         policies.map_or(&[], |policies| policies)
     }
 
-    /// Whether entries are judged when they are applied: since the first policy was declared. What versions wrote that knew of none is
+    /// Whether entries that no leader has [admitted](model::command::Entry::is_admitted) are judged when they are
+    /// applied: since the first policy was declared. What versions wrote that knew of none is
     /// applied as they did it; it was judged when it was proposed, or by nobody.
-    pub(crate) fn is_policed(&self) -> bool {
+    pub fn is_policed(&self) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.policies.is_some())
+    }
+
+    /// Whether the policies have a say in a client's command.
+    pub fn is_judged(command: &Command) -> bool {
+        matches!(
+            command,
+            Command::CreateService { .. }
+                | Command::UpdateService { .. }
+                | Command::ScaleServices(_)
+                | Command::RollbackService { .. }
+                | Command::SetCron { .. }
+                | Command::RunCron { .. }
+        )
     }
 
     /// Whether the policies let a command pass. What the command is about may be gone: that is for [`apply`](Self::apply) to say.
@@ -153,7 +167,7 @@ impl Store {
             | Command::Restore(_)
             | Command::BeginAudit
             | Command::Audit(_)
-            // A time of a cron is judged when it comes to its job; a failed release returns unjudged.
+            // The scheduler has a cron's run judged; a failed release returns unjudged.
             | Command::Decide(_) => Ok(()),
         }
     }

@@ -58,7 +58,7 @@ impl Store {
 
     /// The record of a named volume.
     pub fn volume(&self, name: &str) -> Option<&Volume> {
-        self.cluster()?.volumes.iter().find(|volume| volume.spec.name == name)
+        self.cluster()?.volumes.named(name)
     }
 
     /// A node's host name; empty if the node was removed.
@@ -217,7 +217,7 @@ impl Store {
 
     /// All freezes, by name.
     pub fn freezes(&self) -> &[Freeze] {
-        self.cluster().map(|cluster| cluster.freezes.as_slice()).unwrap_or_default()
+        self.cluster().map(|cluster| &*cluster.freezes).unwrap_or_default()
     }
 
     /// An address outside the cluster, as managers last saw it.
@@ -227,12 +227,12 @@ impl Store {
 
     /// All registries, by host.
     pub fn registries(&self) -> &[Registry] {
-        self.cluster().map(|cluster| cluster.registries.as_slice()).unwrap_or_default()
+        self.cluster().map(|cluster| &*cluster.registries).unwrap_or_default()
     }
 
     /// All login methods, by name.
     pub fn login_methods(&self) -> &[LoginMethod] {
-        self.cluster().map(|cluster| cluster.login_methods.as_slice()).unwrap_or_default()
+        self.cluster().map(|cluster| &*cluster.login_methods).unwrap_or_default()
     }
 
     /// One login method. Linear in their number, which is bounded.
@@ -242,7 +242,7 @@ impl Store {
 
     /// All users, by name.
     pub fn users(&self) -> &[User] {
-        self.cluster().map(|cluster| cluster.users.as_slice()).unwrap_or_default()
+        self.cluster().map(|cluster| &*cluster.users).unwrap_or_default()
     }
 
     /// One user. Linear in the number of users, which is bounded.

@@ -23,7 +23,7 @@ use crate::Store;
 impl Store {
     /// All deploy tokens, by name, expired ones included.
     pub fn deploy_tokens(&self) -> &[DeployToken] {
-        self.cluster().map(|cluster| cluster.deploy_tokens.as_slice()).unwrap_or_default()
+        self.cluster().map(|cluster| &*cluster.deploy_tokens).unwrap_or_default()
     }
 
     /// One deploy token, or that of a pipeline's session. Linear in their number, which is bounded.
@@ -34,7 +34,7 @@ impl Store {
 
     /// All issuers of ID tokens, by name.
     pub fn issuers(&self) -> &[Issuer] {
-        self.cluster().map(|cluster| cluster.issuers.as_slice()).unwrap_or_default()
+        self.cluster().map(|cluster| &*cluster.issuers).unwrap_or_default()
     }
 
     /// One issuer.
@@ -44,7 +44,7 @@ impl Store {
 
     /// All deploy bindings, by name.
     pub fn bindings(&self) -> &[Binding] {
-        self.cluster().map(|cluster| cluster.bindings.as_slice()).unwrap_or_default()
+        self.cluster().map(|cluster| &*cluster.bindings).unwrap_or_default()
     }
 
     /// One deploy binding.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use model::{
     access::identity::Identity,
-    cluster::{Cluster, Member, Token},
+    cluster::{Cluster, Member, ObjectKind, Token},
+    command::Entry,
     event::{Event, EventKind, ObjectChange, Revision},
     id::{CronId, Generation, MemberId, NetworkId, NodeId, ServiceId, TaskId, TokenId},
     node::Node,
@@ -33,30 +34,37 @@ pub(crate) struct Writer<'a> {
     pub at: ClusterTime,
     /// Who asked for it.
     pub actor: &'a Identity,
+    /// Whether the policies have to judge the entry: the leader has not, and a policy was ever declared.
+    pub judges: bool,
     /// What changed, in order.
     pub changes: Vec<Change>,
     ordinal: u32,
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(store: &'a mut Store, actor: &'a Identity) -> Self {
+    pub fn new(store: &'a mut Store, entry: &'a Entry) -> Self {
+        let (actor, judges) = (&entry.actor, !entry.is_admitted && store.is_policed());
         let (generation, at) = (Generation(store.applied), store.time);
-        Self { store, generation, at, actor, changes: Vec::new(), ordinal: 0 }
+        Self { store, generation, at, actor, judges, changes: Vec::new(), ordinal: 0 }
     }
 
-    pub fn put_cluster(&mut self, mut cluster: Cluster) {
+    pub fn put_cluster(&mut self, cluster: Cluster) {
+        self.put_cluster_with(cluster, |_| {});
+    }
+
+    /// The same after a last change of tables, which cannot be refused. The old record is dropped
+    /// first, so that a table which only the two share is changed in place.
+    pub fn put_cluster_with(&mut self, mut cluster: Cluster, change: impl FnOnce(&mut Cluster)) {
+        let has_same_fields = self.store.cluster.take().is_some_and(|old| old.has_same_fields(&cluster));
+        change(&mut cluster);
         cluster.forget_former_owners();
+        let objects = cluster.take_changes();
         self.store.cluster_hash.take();
         self.store.cluster = Some(Arc::new(cluster));
-        self.changed(Change::Cluster);
-    }
-
-    /// The same after a last change, which cannot be refused. The old record goes first, so that a
-    /// list which only the two share is changed in place.
-    pub fn put_cluster_with(&mut self, mut cluster: Cluster, change: impl FnOnce(&mut Cluster)) {
-        self.store.cluster = None;
-        change(&mut cluster);
-        self.put_cluster(cluster);
+        if !has_same_fields || objects.is_empty() {
+            self.changed(Change::Cluster);
+        }
+        objects.into_iter().for_each(|(kind, name)| self.changed(Change::Object(kind, name)));
     }
 
     pub fn put_service(&mut self, service: Service) {
@@ -155,14 +163,14 @@ impl<'a> Writer<'a> {
         let key = (item.spec.kind, item.spec.name.clone());
         let old = self.store.items.get(&key).cloned();
         self.account(Table::Item, old.as_deref(), Some(&item));
+        self.changed(Change::Object(ObjectKind::Item(key.0), key.1.clone()));
         self.store.items.insert(key, Arc::new(item));
-        self.changed(Change::Items);
     }
 
     pub fn remove_item(&mut self, kind: ItemKind, name: &str) {
         if let Some(old) = self.store.items.remove(&(kind, name.to_owned())) {
             self.account(Table::Item, Some(&*old), None);
-            self.changed(Change::Items);
+            self.changed(Change::Object(ObjectKind::Item(kind), name.to_owned()));
         }
     }
 
@@ -282,9 +290,9 @@ impl<'a> Writer<'a> {
 }
 
 /// One object that changed: look it up; one that is not found is gone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// The settings or the authority's serial number.
+    /// The cluster's record apart from its tables: settings, the CA, keys, sessions.
     Cluster,
     /// A service.
     Service(ServiceId),
@@ -311,6 +319,6 @@ pub enum Change {
     Network(NetworkId),
     /// A cron.
     Cron(CronId),
-    /// A secret or config: which is not said.
-    Items,
+    /// An object that has no id, by its kind and name.
+    Object(ObjectKind, String),
 }

@@ -13,7 +13,7 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use model::{
-    cluster::sealed::Clear,
+    cluster::{Object, ObjectKind, sealed::Clear},
     message,
     request::{ApiError, ErrorCode, ItemView, Request, Response},
     service::{
@@ -81,7 +81,7 @@ async fn create(caller: Caller, kind: ItemKind, body: Body) -> Result<(StatusCod
     let given = declaration(&caller, body).await?;
     let (spec, value) = read(kind, &given)?;
     let name = spec.name.clone();
-    change(&caller, Request::CreateItem { spec, value }).await.map_err(|error| match error.code {
+    change(&caller, Request::put(Object::Item { spec, value })).await.map_err(|error| match error.code {
         ErrorCode::AlreadyExists => {
             ApiError::new(ErrorCode::AlreadyExists, message!(ItemExists { kind, name }))
         }
@@ -103,7 +103,9 @@ async fn update(caller: Caller, kind: ItemKind, id: String, body: Body) -> Resul
 async fn remove(caller: Caller, kind: ItemKind, id: String) -> Result<StatusCode, Refusal> {
     let name = find(&caller, kind, &id).await?.spec.name;
     let uses = |container: &ContainerSpec| container.mounts_item(kind, &name).next().is_some();
-    match super::remove(&caller, Request::RemoveItem { kind, name: name.clone() }, uses).await {
+    match super::remove(&caller, Request::Delete { kind: ObjectKind::Item(kind), name: name.clone() }, uses)
+        .await
+    {
         Ok(_) => Ok(StatusCode::NO_CONTENT),
         Err(error) if error.code == ErrorCode::Conflict => {
             let message = format!("{kind} '{name}' is in use by the following service: {}", error.message);
@@ -159,7 +161,7 @@ fn value(fields: &Fields<'_>) -> Clear {
 }
 
 async fn all(caller: &Caller, kind: ItemKind) -> Result<Vec<ItemView>, ApiError> {
-    caller.look(Request::ListItems(kind)).await?.try_into()
+    caller.look(Request::List(ObjectKind::Item(kind))).await?.try_into()
 }
 
 /// By the id of a version that is kept, the name, or the beginning of the newest version's id.

@@ -36,6 +36,7 @@ use axum::{
 };
 use model::{
     access::{Verb, Verdict},
+    cluster::ObjectKind,
     hash::Fnv,
     id::ServiceId,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceRow, ServiceView},
@@ -239,7 +240,7 @@ async fn remove(
     // Of one with earlier releases it is not known here what those use.
     wait_out(caller, |service| uses(&service.spec.template.container) || service.rollout.is_some()).await?;
     let rows = services::rows(caller).await?;
-    let crons: Vec<Cron> = caller.look(Question::ListCrons).await?.try_into()?;
+    let crons: Vec<Cron> = caller.look(Question::List(ObjectKind::Cron)).await?.try_into()?;
     // Nothing is forgotten for a removal that is refused anyway.
     let preview = caller.ask(Question::Preview(Box::new(question.clone()))).await;
     let may_help = preview.is_err_and(|error| error.message.is_kept_for_rollback());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ::http::StatusCode;
 use axum::{Json, body::Body, extract::Path};
 use model::{
+    cluster::{Object, ObjectKind},
     command::Answer as Outcome,
     message,
     request::{ApiError, ErrorCode, NetworkView, Request, Response},
@@ -75,10 +76,13 @@ pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
 pub async fn create(caller: Caller, body: Body) -> Result<(StatusCode, Json<Value>), Refusal> {
     let (spec, warnings) = read(&declaration(&caller, body).await?)?;
     let name = spec.name.clone();
-    let created = change(&caller, Request::CreateNetwork(spec)).await.map_err(|error| match error.code {
-        ErrorCode::AlreadyExists => ApiError::new(ErrorCode::AlreadyExists, message!(NetworkExists { name })),
-        _ => error,
-    });
+    let created =
+        change(&caller, Request::put(Object::Network(spec))).await.map_err(|error| match error.code {
+            ErrorCode::AlreadyExists => {
+                ApiError::new(ErrorCode::AlreadyExists, message!(NetworkExists { name }))
+            }
+            _ => error,
+        });
     let Outcome::Network { id } = created? else { return Err(unexpected().into()) };
     Ok((StatusCode::CREATED, Json(json!({ "Id": id, "Warning": warnings.join("; ") }))))
 }
@@ -88,13 +92,13 @@ pub async fn remove(caller: Caller, Path(id): Path<String>) -> Result<StatusCode
     let network = find(&caller, &id).await?;
     let name = &network.spec.name;
     let uses = |container: &ContainerSpec| container.networks.contains(name);
-    super::remove(&caller, Request::RemoveNetwork(network.id.to_string()), uses).await?;
+    super::remove(&caller, Request::delete(ObjectKind::Network, network.id.to_string()), uses).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// All networks.
 pub async fn all(caller: &Caller) -> Result<Vec<Network>, ApiError> {
-    let views: Vec<NetworkView> = caller.look(Request::ListNetworks).await?.try_into()?;
+    let views: Vec<NetworkView> = caller.look(Request::List(ObjectKind::Network)).await?.try_into()?;
     Ok(views.into_iter().map(|view| view.network).collect())
 }
 

@@ -333,8 +333,8 @@ impl Kind {
                 let object = read_back(&json!({ kind.word(): wanted }))?;
                 only(Question::Put { object, expected: None, check: false })
             }
-            (Is::Cron, _) => only(Question::SetCron(read_back(wanted)?)),
-            (Is::Network, None) => only(Question::CreateNetwork(read_back(wanted)?)),
+            (Is::Cron, _) => only(Question::put(Object::Cron(read_back(wanted)?))),
+            (Is::Network, None) => only(Question::put(Object::Network(read_back(wanted)?))),
             (Is::Item(kind), _) => {
                 let item: DeclaredItem = read_back(wanted)?;
                 if let Some(present) = present {
@@ -349,7 +349,7 @@ impl Kind {
                             format!("a new {kind} has to have one (value_base64 where it is no text)");
                         Err(vec![Problem::invalid("value", message)].into())
                     }
-                    (Some(value), None) => only(Question::CreateItem { spec, value }),
+                    (Some(value), None) => only(Question::put(Object::Item { spec, value })),
                     (Some(value), Some(_)) => only(Question::UpdateItem {
                         kind,
                         name: spec.name,
@@ -405,7 +405,7 @@ fn user_changes(wanted: DeclaredUser, present: Option<DeclaredUser>) -> Result<V
         life: Some(life).filter(|life| *life != present.life),
         disabled: disabled.filter(|disabled| *disabled != present.disabled.unwrap_or_default()),
     };
-    let create = is_new.then(|| Question::CreateUser(UserSpec { name: name.clone(), roles, life }));
+    let create = is_new.then(|| Question::put(Object::User(UserSpec { name: name.clone(), roles, life })));
     let change = (change != UserChange::default()).then_some(Question::UpdateUser { user: name, change });
     Ok(create.into_iter().chain(change).collect())
 }

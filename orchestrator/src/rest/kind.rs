@@ -86,7 +86,7 @@ const fn object(
 
 /// All kinds. An object needs no row above if it names no other and is shown as it was declared.
 fn kinds() -> impl Iterator<Item = Kind> {
-    let plain = ObjectKind::ALL.iter().filter(|of| KINDS.iter().all(|kind| kind.is != Is::Object(**of)));
+    let plain = ObjectKind::PLAIN.iter().filter(|of| KINDS.iter().all(|kind| kind.is != Is::Object(**of)));
     KINDS.iter().copied().chain(plain.map(|of| object(*of, &[], "", "/spec/name")))
 }
 
@@ -120,11 +120,11 @@ impl Kind {
         match self.is {
             Is::Object(kind) => Question::List(kind),
             Is::Service => Question::ListServices,
-            Is::Cron => Question::ListCrons,
-            Is::Network => Question::ListNetworks,
-            Is::Item(kind) => Question::ListItems(kind),
+            Is::Cron => Question::List(ObjectKind::Cron),
+            Is::Network => Question::List(ObjectKind::Network),
+            Is::Item(kind) => Question::List(ObjectKind::Item(kind)),
             Is::Node => Question::ListNodes,
-            Is::User => Question::ListUsers,
+            Is::User => Question::List(ObjectKind::User),
             Is::Task => Question::ListTasks(TaskFilter::default()),
             Is::Manager => Question::ListMembers,
         }
@@ -135,11 +135,11 @@ impl Kind {
         match self.is {
             Is::Object(kind) => Some(Question::Delete { kind, name }),
             Is::Service => Some(Question::RemoveService(name)),
-            Is::Cron => Some(Question::RemoveCron(name)),
-            Is::Network => Some(Question::RemoveNetwork(name)),
-            Is::Item(kind) => Some(Question::RemoveItem { kind, name }),
+            Is::Cron => Some(Question::delete(ObjectKind::Cron, name)),
+            Is::Network => Some(Question::delete(ObjectKind::Network, name)),
+            Is::Item(kind) => Some(Question::Delete { kind: ObjectKind::Item(kind), name }),
             Is::Node => Some(Question::RemoveNode { node: name, force: false }),
-            Is::User => Some(Question::RemoveUser(name)),
+            Is::User => Some(Question::delete(ObjectKind::User, name)),
             Is::Task | Is::Manager => None,
         }
     }

@@ -139,6 +139,7 @@ mod tests {
                 spec: ServiceSpec { name: "ispyb".into(), ..ServiceSpec::default() }.into(),
             },
             origin: Default::default(),
+            is_admitted: false,
         };
         assert_eq!(decode::<Entry>(&encode(&entry)).expect("reads back"), entry);
     }

@@ -9,7 +9,7 @@ use model::{
         UserRole, UserSpec,
         identity::{CertName, Identity, JoinRole, Role},
     },
-    cluster::{Object, sealed::Clear},
+    cluster::{Object, ObjectKind, sealed::Clear},
     id::{ClusterId, NodeId},
     node::{NodeClass, NodeSpec},
     request::{JoinRequest, NodeChange, Request, Response},
@@ -154,7 +154,7 @@ impl Maker<'_> {
             join_token,
         };
         plant_key(canaries, &cast.admin.key)?;
-        self.done(&Request::RemoveUser("gone".into()))?;
+        self.done(&Request::delete(ObjectKind::User, "gone"))?;
         let disabled = model::access::UserChange { disabled: Some(true), ..Default::default() };
         self.done(&Request::UpdateUser { user: "away".into(), change: disabled })?;
         self.wait_expired(&cast.expired)?;
@@ -183,10 +183,10 @@ impl Maker<'_> {
         for (name, app) in [("ispyb", "mx"), ("shop", "shop")] {
             let value = canaries::fresh()?;
             canaries.plant("secret", value.as_bytes());
-            self.done(&Request::CreateItem {
+            self.done(&Request::put(Object::Item {
                 spec: matrix::secret(name, app),
                 value: Clear::new(value.into_bytes()),
-            })?;
+            }))?;
         }
         let value = canaries::fresh()?;
         canaries.plant("config", value.as_bytes());
@@ -217,14 +217,14 @@ impl Maker<'_> {
             let rest = ["--replicas", "1", "--constraint", &on, "--secret", name, "--detach"];
             ctl.ok(&[&create[..], &rest, more, &[matrix::IMAGE]].concat())?;
         }
-        self.done(&Request::SetCron(matrix::cron("mx")))?;
+        self.done(&Request::put(Object::Cron(matrix::cron("mx"))))?;
         self.done(&Request::put(Object::Freeze(matrix::freeze("beam", &[("line", "id23")]))))?;
         self.done(&Request::put(Object::Freeze(matrix::freeze("machine", &[]))))?;
         Ok(())
     }
 
     fn user(&self, name: &str, role: UserRole, life: Duration) -> Result<CertifiedKey> {
-        self.done(&Request::CreateUser(UserSpec { name: name.into(), roles: vec![role], life }))?;
+        self.done(&Request::put(Object::User(UserSpec { name: name.into(), roles: vec![role], life })))?;
         let pair = KeyAndCsr::generate()?;
         let request = Request::CertifyUser { user: name.into(), csr: pair.csr_pem.clone() };
         let Response::Joined { certificate, .. } = self.done(&request)? else { bail!("no certificate") };

@@ -1,7 +1,11 @@
 //! The same questions over HTTP: another door with the same decision behind it.
 
 use http_body_util::{BodyExt as _, Full};
-use model::{cluster::Object, request::Request, service::item::ItemKind};
+use model::{
+    cluster::{Object, ObjectKind},
+    request::Request,
+    service::item::ItemKind,
+};
 use serde_json::{Value, json};
 use tonic::{Status, body::Body, codegen::http};
 
@@ -30,12 +34,12 @@ impl Call {
         match request {
             Request::ListServices => get("services"),
             Request::ListTasks(_) => get("tasks"),
-            Request::ListNetworks => get("networks"),
-            Request::ListCrons => get("crons"),
+            Request::List(ObjectKind::Network) => get("networks"),
+            Request::List(ObjectKind::Cron) => get("crons"),
             Request::ListNodes => get("nodes"),
             Request::ListMembers => get("managers"),
-            Request::ListUsers => get("users"),
-            Request::ListItems(kind) => get(path_of_items(*kind)),
+            Request::List(ObjectKind::User) => get("users"),
+            Request::List(ObjectKind::Item(kind)) => get(path_of_items(*kind)),
             Request::List(kind) => get(kind.path()),
             Request::GetStatus => get("status"),
             Request::GetTraffic { .. } => get("traffic"),
@@ -61,10 +65,12 @@ impl Call {
             Request::RollbackService(name) => call("POST", format!("services/{name}/rollback"), None),
             // What is not there is not found before anybody asks whose it is.
             Request::RemoveService(name) if changes => delete(format!("services/{name}")),
-            Request::RemoveNetwork(name) => delete(format!("networks/{name}")),
-            Request::RemoveUser(name) => delete(format!("users/{name}")),
-            Request::RemoveCron(name) => delete(format!("crons/{name}")),
-            Request::RemoveItem { kind, name } => delete(format!("{}/{name}", path_of_items(*kind))),
+            Request::Delete { kind: ObjectKind::Network, name } => delete(format!("networks/{name}")),
+            Request::Delete { kind: ObjectKind::User, name } => delete(format!("users/{name}")),
+            Request::Delete { kind: ObjectKind::Cron, name } => delete(format!("crons/{name}")),
+            Request::Delete { kind: ObjectKind::Item(kind), name } => {
+                delete(format!("{}/{name}", path_of_items(*kind)))
+            }
             Request::Delete { kind, name } => delete(format!("{}/{name}", kind.path())),
             Request::Put { object: Object::Freeze(spec), .. } => {
                 call("PUT", format!("freezes/{}?dry-run=true", spec.name), Some(json!(spec)))

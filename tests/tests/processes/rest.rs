@@ -1,10 +1,12 @@
 //! The cluster's objects as JSON, asked for by a program that knows HTTP and nothing of ours.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
-use std::process::{Command, Stdio};
-use std::sync::Arc;
+use std::{
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::{SocketAddr, TcpStream},
+    path::Path,
+    process::{Command, Stdio},
+    sync::Arc,
+};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::cluster::ObjectKind;
@@ -12,11 +14,12 @@ use reqwest::{Client, ClientBuilder, Method, StatusCode};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use serde_json::{Value, json};
-use tests::binaries::Binaries;
-use tests::cluster::ctl::Ctl;
-use tests::cluster::{Cluster, Plan};
-use tests::command::run;
-use tests::image::MIMIC_1;
+use tests::{
+    binaries::Binaries,
+    cluster::{Cluster, Plan, ctl::Ctl},
+    command::run,
+    image::MIMIC_1,
+};
 use tokio::runtime::Runtime;
 
 use super::PATIENCE;
@@ -318,7 +321,7 @@ fn every_example_of_the_description_works() {
         let answer = site.ask(Method::POST, &format!("/services/web/{verb}"), &[], example);
         assert_eq!(answer.0, 202, "{verb}: {answer:?}");
     }
-    assert!(declared.len() >= ObjectKind::ALL.len(), "{declared:?}");
+    assert!(declared.len() >= ObjectKind::PLAIN.len(), "{declared:?}");
     for path in declared.iter().rev() {
         let answer = site.ask(Method::DELETE, path, &[], &Value::Null);
         assert!(answer.0.is_success(), "{path}: {answer:?}");
@@ -329,7 +332,7 @@ fn every_example_of_the_description_works() {
 fn every_kind_is_listed_and_what_is_declared_as_a_whole_is_declared_and_deleted_alike() {
     let site = Site::start();
     let paths = site.get("")["paths"].as_array().expect("paths").clone();
-    assert!(paths.len() > ObjectKind::ALL.len());
+    assert!(paths.len() > ObjectKind::PLAIN.len());
     for path in &paths {
         let path = path.as_str().expect("text").trim_start_matches("/v1");
         assert!(site.get(path)["items"].is_array(), "{path}");

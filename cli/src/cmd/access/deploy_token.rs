@@ -5,6 +5,7 @@
 
 use model::{
     access::deployer::{DeployTokenSpec, DeployTokenView, DeployVerb},
+    cluster::{Object, ObjectKind},
     command::Answer,
     request::{ErrorCode, Request},
 };
@@ -27,12 +28,13 @@ pub async fn run(session: &Session, command: DeployTokenCommand) -> Result<Code,
     match command {
         DeployTokenCommand::Create(flags) => create(session, flags).await?,
         DeployTokenCommand::Ls(flags) => {
-            let views: Vec<DeployTokenView> = session.client()?.ask(Request::ListDeployTokens).await?;
+            let views: Vec<DeployTokenView> =
+                session.client()?.ask(Request::List(ObjectKind::DeployToken)).await?;
             let name = |view: &DeployTokenView| view.spec.name.clone();
             session.list(&flags, &views, name, || rows::deploy_tokens(&views, age::now()))?;
         }
         DeployTokenCommand::Rm(Names { names }) => {
-            crate::cmd::remove(session, &session.client()?, &names, Request::RemoveDeployToken).await?;
+            crate::cmd::delete(session, &session.client()?, ObjectKind::DeployToken, &names).await?;
         }
     }
     Ok(Code::DONE)
@@ -52,8 +54,11 @@ async fn create(session: &Session, flags: DeployTokenCreate) -> Result<(), Failu
         image: flags.image,
         allow: DeployVerb::with_implied(&flags.allow),
     };
-    let request =
-        Request::CreateDeployToken { spec: Box::new(spec.clone()), ttl: flags.ttl, digest: secret.digest() };
+    let request = Request::put(Object::DeployToken {
+        spec: Box::new(spec.clone()),
+        ttl: flags.ttl,
+        digest: secret.digest(),
+    });
     let (Answer::DeployToken { id, expires }, _) = client.change(request).await? else {
         return Err(unexpected());
     };

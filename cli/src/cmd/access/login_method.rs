@@ -1,6 +1,7 @@
 //! `login-method …`
 
 use model::{
+    cluster::{Object, ObjectKind},
     login::{Directory, LoginMethodSpec, Oidc, Password, People, Provider, Search},
     request::{LoginMethodView, Request},
 };
@@ -9,7 +10,7 @@ use super::authority;
 use crate::{
     args::{LoginMethodCommand, LoginMethodSet, Names},
     client::Client,
-    cmd::{Session, certificates, registry, remove},
+    cmd::{Session, certificates, registry},
     exit::{Code, Failure},
     output::{self, logins},
 };
@@ -24,7 +25,7 @@ pub async fn run(session: &Session, command: LoginMethodCommand) -> Result<Code,
         LoginMethodCommand::Set(set) => {
             let (spec, password) = spec(*set)?;
             let name = spec.name.clone();
-            client.change(Request::SetLoginMethod { spec: Box::new(spec), password }).await?;
+            client.change(Request::put(Object::LoginMethod { spec: Box::new(spec), password })).await?;
             show(session, &client, &name).await?;
         }
         LoginMethodCommand::Ls(flags) => {
@@ -36,7 +37,7 @@ pub async fn run(session: &Session, command: LoginMethodCommand) -> Result<Code,
         LoginMethodCommand::Rm(Names { names }) => {
             let mut users = super::user::list(&client).await.unwrap_or_default();
             users.retain(|user| user.origin.as_ref().is_some_and(|origin| names.contains(&origin.method)));
-            remove(session, &client, &names, Request::RemoveLoginMethod).await?;
+            crate::cmd::delete(session, &client, ObjectKind::LoginMethod, &names).await?;
             users.iter().filter_map(super::user::lifted_ban).for_each(output::warn);
         }
     }
@@ -54,7 +55,7 @@ async fn show(session: &Session, client: &Client, name: &str) -> Result<(), Fail
 }
 
 async fn views(client: &Client) -> Result<Vec<LoginMethodView>, Failure> {
-    client.ask(Request::ListLoginMethods).await
+    client.ask(Request::List(ObjectKind::LoginMethod)).await
 }
 
 /// What is declared, and the password of the account that searches.

@@ -68,7 +68,7 @@ pub async fn run(session: &Session, command: ShareCommand) -> Result<Code, Failu
 
 /// A new value does not lock out those who mount a secret already.
 async fn tell_of_guests(client: &Client, resources: &[String]) -> Result<(), Failure> {
-    let secrets: Vec<ItemView> = client.ask(Request::ListItems(ItemKind::Secret)).await?;
+    let secrets: Vec<ItemView> = client.ask(Request::List(ObjectKind::Item(ItemKind::Secret))).await?;
     for ItemView { spec, versions, .. } in secrets {
         let users: BTreeSet<String> = versions.into_iter().flat_map(|version| version.mounted_by).collect();
         if resources.contains(&Resource::new(spec.kind, &spec.name).to_string()) && !users.is_empty() {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use model::{
     access::{User, UserChange, UserRole, UserSpec, deployer::DeployTokenView, find_user},
-    cluster::Token,
+    cluster::{Object, ObjectKind, Token},
     command::Answer,
     request::{Request, Response},
 };
@@ -13,7 +13,7 @@ use pki::KeyAndCsr;
 use crate::{
     args::{Out, UserCommand, UserCreate, UserUpdate},
     client::{Client, unexpected},
-    cmd::{Session, remove},
+    cmd::Session,
     context::{Context, Contexts},
     exit::{Code, Failure},
     output::{self, age, users},
@@ -71,7 +71,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<Code, Failur
                 warnings.extend(what_stays(&client, user).await.unwrap_or_default());
                 warnings.extend(lifted_ban(user));
             }
-            remove(session, &client, &users, Request::RemoveUser).await?;
+            crate::cmd::delete(session, &client, ObjectKind::User, &users).await?;
             warnings.into_iter().for_each(output::warn);
         }
     }
@@ -81,7 +81,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<Code, Failur
 /// The ways into the cluster that a user has made, and that do not end with the user.
 async fn what_stays(client: &Client, user: &User) -> Result<Vec<String>, Failure> {
     let (name, own) = (&user.spec.name, user.identity());
-    let tokens: Vec<DeployTokenView> = client.ask(Request::ListDeployTokens).await?;
+    let tokens: Vec<DeployTokenView> = client.ask(Request::List(ObjectKind::DeployToken)).await?;
     let tokens = tokens.into_iter().filter(|token| token.by == own && !token.expired);
     let others = list(client).await?.into_iter().filter(|other| other.by == own && !other.disabled);
     let made = (tokens.map(|token| ("deploy token", "deploy-token", token.spec.name)))
@@ -110,7 +110,7 @@ async fn create(session: &Session, client: &Client, flags: UserCreate) -> Result
     // Before anything is made that would be of no use without its context.
     let place = place(&name, &out)?;
     let spec = UserSpec { name: name.clone(), roles: role, life: ttl };
-    let (Answer::User { .. }, _) = client.change(Request::CreateUser(spec)).await? else {
+    let (Answer::User { .. }, _) = client.change(Request::put(Object::User(spec))).await? else {
         return Err(unexpected());
     };
     let user = find(client, &name).await?;
@@ -182,7 +182,7 @@ fn change(update: UserUpdate) -> UserChange {
 }
 
 pub(in crate::cmd) async fn list(client: &Client) -> Result<Vec<User>, Failure> {
-    client.ask(Request::ListUsers).await
+    client.ask(Request::List(ObjectKind::User)).await
 }
 
 async fn find(client: &Client, reference: &str) -> Result<User, Failure> {

@@ -12,6 +12,7 @@ use std::{
 };
 
 use model::{
+    cluster::ObjectKind,
     exec::NODE_LOST,
     node::session::{LogFrame, LogOptions, LogSearch},
     request::{ErrorCode, LogSource, Request},
@@ -46,7 +47,7 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     };
     let stream = match client.logs(Request::Logs { of: logs.of.clone(), options: options.clone() }).await {
         Err(mut failure) if failure.api == Some(ErrorCode::NotFound) => {
-            let (name, crons) = (&logs.of, client.ask::<Vec<Cron>>(Request::ListCrons).await);
+            let (name, crons) = (&logs.of, client.ask::<Vec<Cron>>(Request::List(ObjectKind::Cron)).await);
             if crons.is_ok_and(|crons| crons.iter().any(|cron| cron.spec.name == *name)) {
                 failure.message = format!(
                     "{name} is a cron, and its jobs have the logs: `orchctl cron inspect {name}` names them"

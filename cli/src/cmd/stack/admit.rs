@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures_util::future::join_all;
 use model::{
     access::{UserRole, Whoami},
-    cluster::ObjectKind,
+    cluster::{Object, ObjectKind},
     policy::{Breach, Policy, Quota, quota},
     request::{ApiError, ErrorCode, NodeView, Preview, Request},
     service::{Mode, Service, ServiceSpec, cron::CronSpec, item::ItemKind, job::JobStatus},
@@ -109,8 +109,8 @@ pub(super) async fn ask_ahead(
 ) -> Result<(), Failure> {
     // Crons come last, where nothing is taken back for them.
     for (cron, _) in &plan.crons {
-        let preview =
-            client.ask::<Preview>(Request::Preview(Box::new(Request::SetCron(cron.clone().into()))));
+        let preview = client
+            .ask::<Preview>(Request::Preview(Box::new(Request::put(Object::Cron(cron.clone().into())))));
         if let Some(refusal) = preview.await.err().filter(|it| !is_left_to_excess(it, plan)) {
             return Err(refusal);
         }
@@ -188,7 +188,7 @@ pub(super) async fn effects(
     }
     for (cron, _) in plan.crons.iter().filter(|_| asks) {
         let spec = CronSpec { job: Arc::new(without_new_files(&cron.job, plan)), ..cron.clone() };
-        if let Some(Err(refusal)) = preview(client, Request::SetCron(Arc::new(spec)), plan).await?
+        if let Some(Err(refusal)) = preview(client, Request::put(Object::Cron(Arc::new(spec))), plan).await?
             && !is_left_to_excess(&refusal, plan)
         {
             effects.insert(cron.name.clone(), Err(refusal.to_string()));

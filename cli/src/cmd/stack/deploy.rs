@@ -7,7 +7,7 @@ use std::{
 };
 
 use model::{
-    cluster::sealed::Clear,
+    cluster::{Object, ObjectKind, sealed::Clear},
     command::Answer,
     id::ServiceId,
     message,
@@ -558,14 +558,14 @@ async fn prepare(
     is_not_of_others(client, stack, &present).await?;
     let (mut index, mut stored) = (0, Vec::new());
     for network in plan.networks {
-        client.change(Request::CreateNetwork(network)).await?;
+        client.change(Request::put(Object::Network(network))).await?;
     }
     for (file, is_new) in &plan.files {
         let request = if *is_new {
             let (kind, name) = (file.kind, file.name.clone());
             let labels = stack.labels.clone().into_iter().chain(file.labels.clone()).collect();
             let value = Clear::new(file.value.clone());
-            Request::CreateItem { spec: ItemSpec { kind, name, labels, template: false }, value }
+            Request::put(Object::Item { spec: ItemSpec { kind, name, labels, template: false }, value })
         } else {
             new_value(stack, &present, file)
         };
@@ -747,13 +747,18 @@ async fn await_ended_runs(client: &Client, stack: &str) -> Result<(), Failure> {
 
 /// What removes all but the services, which go before since they hold the rest; each with its name.
 pub(super) fn removals(surplus: &Surplus) -> impl Iterator<Item = (String, Request)> {
-    let crons = surplus.crons.iter().map(|name| (format!("cron {name}"), Request::RemoveCron(name.clone())));
+    let crons = surplus
+        .crons
+        .iter()
+        .map(|name| (format!("cron {name}"), Request::delete(ObjectKind::Cron, name.clone())));
     let items = surplus.items.iter().cloned();
-    let items = items.map(|(kind, name)| (format!("{kind} {name}"), Request::RemoveItem { kind, name }));
+    let items = items.map(|(kind, name)| {
+        (format!("{kind} {name}"), Request::Delete { kind: ObjectKind::Item(kind), name })
+    });
     let networks = surplus.networks.iter();
-    crons
-        .chain(items)
-        .chain(networks.map(|name| (format!("network {name}"), Request::RemoveNetwork(name.clone()))))
+    crons.chain(items).chain(
+        networks.map(|name| (format!("network {name}"), Request::delete(ObjectKind::Network, name.clone()))),
+    )
 }
 
 pub(super) async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failure> {

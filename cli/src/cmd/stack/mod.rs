@@ -44,7 +44,7 @@ use crate::{
     exit::{Code, Failure},
     output::{self, redact::Redaction, rows, table::Table},
 };
-use model::message;
+use model::{cluster::ObjectKind, message};
 use plan::{Change, Field, Plan, Present, is_of};
 
 /// Runs a command about stacks.
@@ -206,10 +206,10 @@ fn checked(stack: &Stack, remarks: &[&Remark]) -> String {
 
 /// What of a stack is in the cluster.
 async fn present(client: &Client, stack: &str) -> Result<Present, Failure> {
-    let networks: Vec<NetworkView> = client.ask(Request::ListNetworks).await?;
+    let networks: Vec<NetworkView> = client.ask(Request::List(ObjectKind::Network)).await?;
     let mut items = Vec::new();
     for kind in [ItemKind::Secret, ItemKind::Config] {
-        let views: Vec<ItemView> = client.ask(Request::ListItems(kind)).await?;
+        let views: Vec<ItemView> = client.ask(Request::List(ObjectKind::Item(kind))).await?;
         items.extend(views);
     }
     let networks = networks.into_iter().map(|view| view.network.spec).collect();

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use model::{
+    cluster::ObjectKind,
     id::ServiceId,
     message,
     request::{ApiError, ErrorCode, Request},
@@ -67,7 +68,7 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
     };
     // First, or a run could begin while its database stops.
     for cron in std::mem::take(&mut all.crons) {
-        remove(Request::RemoveCron(cron)).await?;
+        remove(Request::delete(ObjectKind::Cron, cron)).await?;
     }
     let runs = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
     let runs = runs.filter(|it| !is_declared(it) && !all.services.contains(&it.spec.name));

@@ -108,7 +108,7 @@ fn decide(
     }
     let replaces = if cron.spec.overlap == Overlap::Replace { running } else { Vec::new() };
     let message = missed.unwrap_or_default();
-    (last, next, CronStep::Start { job: ServiceId(pass.ids.next()), replaces, message })
+    (last, next, CronStep::Start { job: ServiceId(pass.ids.next()), replaces, message, refusal: None })
 }
 
 /// The newest time that has come and is not too late.

@@ -94,7 +94,7 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     list.extend(store.crons().filter_map(waiting_cron));
     list.extend(store.deliveries().iter().filter_map(undelivered));
     list.extend(store.deploy_tokens().iter().filter_map(|token| ends_soon(token, store.time())));
-    let volumes = || store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
+    let volumes = || store.cluster().into_iter().flat_map(|cluster| &*cluster.volumes);
     list.extend(volumes().filter_map(|volume| backup::late(store, volume)));
     list.extend(volumes().filter_map(|volume| backup::lost(store, volume)));
     list.extend(volumes().filter_map(|volume| failover::happened(store, volume)));
@@ -495,7 +495,7 @@ fn misplaced(store: &Store, service: &Service) -> Vec<Message> {
 
 /// Data that a lost node took with it.
 fn lost_data(store: &Store, service: &Service) -> Vec<Message> {
-    let volumes = store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
+    let volumes = store.cluster().into_iter().flat_map(|cluster| &*cluster.volumes);
     let own =
         |volume: &&Volume| service.spec.template.container.volumes().any(|name| name == volume.spec.name);
     let told = |volume| failover::happened(store, volume).into_iter().chain(backup::lost(store, volume));

@@ -98,7 +98,14 @@ impl World {
         let actor = Identity::Manager(MemberId(1));
         let applied = self.store.apply(
             self.index,
-            &Entry { at: self.now, request: None, actor, command, origin: Default::default() },
+            &Entry {
+                at: self.now,
+                request: None,
+                actor,
+                command,
+                origin: Default::default(),
+                is_admitted: false,
+            },
         );
         applied.changes.iter().for_each(|change| self.control.mark(change));
         (applied.outcome, applied.rejected)

@@ -620,7 +620,7 @@ fn of_kind(schemas: &mut Schemas, kind: &Kind, paths: &mut Map<String, Value>) {
             _ => put,
         };
         let ends = |kind: &ObjectKind| kind.units().iter().any(|(_, unit)| *unit == Unit::Time);
-        let put = match ObjectKind::ALL.iter().any(|kind| kind.path() == *path && ends(kind)) {
+        let put = match ObjectKind::PLAIN.iter().any(|kind| kind.path() == *path && ends(kind)) {
             true => put.answer("204", "Its time is over: it is gone already.", None),
             false => put,
         };

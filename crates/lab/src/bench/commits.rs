@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use model::{
-    cluster::{ClusterSettings, sealed::Clear},
+    cluster::{ClusterSettings, Object, ObjectKind, sealed::Clear},
     request::Request,
     service::item::{ItemKind, ItemSpec, MAX_VALUE},
 };
@@ -66,14 +66,14 @@ fn beside_snapshots(table: &mut Table, rounds: usize) -> Result<()> {
     let kind = ItemKind::Config;
     let create = |name: String| {
         let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
-        timed(Request::CreateItem { spec, value: Clear::new(vec![b'x'; MAX_VALUE]) })
+        timed(Request::put(Object::Item { spec, value: Clear::new(vec![b'x'; MAX_VALUE]) }))
     };
     (0..CONFIGS).try_for_each(|number| create(format!("c{number}")).map(drop))?;
     let (mut slowest, mut all) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         let mut times = Vec::new();
         for _ in 0..=SNAPSHOT_BYTES / MAX_VALUE {
-            times.push(timed(Request::RemoveItem { kind, name: "c0".into() })?);
+            times.push(timed(Request::Delete { kind: ObjectKind::Item(kind), name: "c0".into() })?);
             times.push(create("c0".into())?);
             all.extend(times.last());
         }

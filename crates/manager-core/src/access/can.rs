@@ -139,14 +139,14 @@ fn hypothesis(store: &Store, verb: Verb, object: &str) -> Result<Request, ApiErr
             Request::UpdateNode { node: of, change }
         }
         Verb::Freeze => Request::put(Object::Freeze(freeze_of(object)?)),
-        Verb::Networks if store.resolve_network(object).is_ok() => Request::RemoveNetwork(of),
+        Verb::Networks if store.resolve_network(object).is_ok() => Request::delete(ObjectKind::Network, of),
         Verb::Networks => {
             let ServiceSpec { name, labels, .. } = new_service(object);
-            Request::CreateNetwork(NetworkSpec { name, labels, ..NetworkSpec::default() })
+            Request::put(Object::Network(NetworkSpec { name, labels, ..NetworkSpec::default() }))
         }
         Verb::Nodes => Request::RemoveNode { node: of, force: false },
         Verb::Tokens => Request::RevokeToken(TokenId(0)),
-        Verb::Users => Request::RemoveUser(of),
+        Verb::Users => Request::delete(ObjectKind::User, of),
         Verb::Registries => Request::delete(ObjectKind::Registry, of),
         Verb::Policies => Request::delete(ObjectKind::Policy, of),
         Verb::Settings => {
@@ -158,7 +158,7 @@ fn hypothesis(store: &Store, verb: Verb, object: &str) -> Result<Request, ApiErr
             let kind = kinds.find(|kind| store.item(*kind, object).is_some());
             let missing = || Rejection::Missing { kind: "secret or config".into(), name: object.into() };
             let kind = kind.ok_or_else(missing)?;
-            Request::RemoveItem { kind, name: of }
+            Request::Delete { kind: ObjectKind::Item(kind), name: of }
         }
     })
 }

@@ -123,19 +123,20 @@ impl Row {
 }
 
 macro_rules! kinds {
-    ($($name:ident)*) => {
+    ($($name:ident)*; $($special:ident: $pattern:pat,)*) => {
         /// A request without what it holds.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         #[allow(missing_docs, reason = "the names are those of the requests")]
-        pub enum Kind { $($name,)* }
+        pub enum Kind { $($name,)* $($special,)* }
 
         impl Kind {
             /// All.
-            pub const ALL: &[Self] = &[$(Self::$name,)*];
+            pub const ALL: &[Self] = &[$(Self::$name,)* $(Self::$special,)*];
 
             /// Of a request.
             pub fn of(request: &Request) -> Self {
                 match request {
+                    $($pattern => Self::$special,)*
                     $(Request::$name { .. } => Self::$name,)*
                 }
             }
@@ -144,25 +145,38 @@ macro_rules! kinds {
 }
 
 kinds! {
-    CreateService Preview UpdateService ScaleServices RollbackService ReturnTo Deploy SteerRollout RemoveService UpdateNode RemoveNode
-    CreateToken RevokeToken SetSettings TransferLeader RemoveMember ReplaceMember UpdateMember CreateNetwork RemoveNetwork Put
-    Delete SetCron RemoveCron SuspendCron RunCron Rebalance Join RenewCertificate CreateUser UpdateUser
-    RemoveUser CertifyUser ListServices GetService ListTasks ListNetworks List ListCrons GetNetwork
-    GetEndpoints ListNodes GetNode ListMembers ListTokens GetStatus GetTraffic Explain Watch Logs Stats Exec ListUsers Whoami CanI
-    CreateDeployToken RemoveDeployToken ListDeployTokens GetAudit
-    CheckPolicies
-    CreateItem UpdateItem RemoveItem RotateKey ListItems GetItem GetKeys
-    Exchange
-    SetLoginMethod RemoveLoginMethod LogIn ListLoginMethods ListLogins
-    Reenrol JudgeJoiner ListJoiners
-    RevokeInitCertificate ChangeSession CheckSession
-    RotateAuthority FinishRotation GetAuthority NoteRefusal NoteExec Backup MoveVolume ConfirmRestore
-    SetVolumeHome
+    CreateService Preview UpdateService ScaleServices RollbackService ReturnTo Deploy SteerRollout
+    RemoveService UpdateNode RemoveNode CreateToken RevokeToken SetSettings TransferLeader RemoveMember
+    ReplaceMember UpdateMember Put Delete SuspendCron RunCron Rebalance Join RenewCertificate UpdateUser
+    CertifyUser ListServices GetService ListTasks List GetNetwork GetEndpoints ListNodes GetNode
+    ListMembers ListTokens GetStatus GetTraffic Explain Watch Logs Stats Exec Whoami CanI GetAudit
+    CheckPolicies UpdateItem RotateKey GetItem GetKeys Exchange LogIn ListLogins Reenrol JudgeJoiner
+    ListJoiners RevokeInitCertificate ChangeSession CheckSession RotateAuthority FinishRotation
+    GetAuthority NoteRefusal NoteExec Backup MoveVolume ConfirmRestore SetVolumeHome;
+    // The objects that are not plain have rules of their own.
+    SetCron: Request::Put { object: Object::Cron(_), .. },
+    CreateNetwork: Request::Put { object: Object::Network(_), .. },
+    CreateUser: Request::Put { object: Object::User(_), .. },
+    SetLoginMethod: Request::Put { object: Object::LoginMethod { .. }, .. },
+    CreateDeployToken: Request::Put { object: Object::DeployToken { .. }, .. },
+    CreateItem: Request::Put { object: Object::Item { .. }, .. },
+    RemoveCron: Request::Delete { kind: ObjectKind::Cron, .. },
+    ListCrons: Request::List(ObjectKind::Cron),
+    RemoveNetwork: Request::Delete { kind: ObjectKind::Network, .. },
+    ListNetworks: Request::List(ObjectKind::Network),
+    RemoveUser: Request::Delete { kind: ObjectKind::User, .. },
+    ListUsers: Request::List(ObjectKind::User),
+    RemoveLoginMethod: Request::Delete { kind: ObjectKind::LoginMethod, .. },
+    ListLoginMethods: Request::List(ObjectKind::LoginMethod),
+    RemoveDeployToken: Request::Delete { kind: ObjectKind::DeployToken, .. },
+    ListDeployTokens: Request::List(ObjectKind::DeployToken),
+    RemoveItem: Request::Delete { kind: ObjectKind::Item(_), .. },
+    ListItems: Request::List(ObjectKind::Item(_)),
 }
 
 /// The table: a row for each kind, three for each kind of object, then what somebody may do to their own and not to others'.
 pub fn rows() -> Vec<Row> {
-    let objects = ObjectKind::ALL.iter().flat_map(|kind| objects(*kind));
+    let objects = ObjectKind::PLAIN.iter().flat_map(|kind| objects(*kind));
     Kind::ALL.iter().map(|kind| row(*kind)).chain(objects).chain(foreign()).collect()
 }
 
@@ -182,8 +196,8 @@ fn objects(kind: ObjectKind) -> [Row; 3] {
 fn declared(kind: ObjectKind) -> (&'static str, Object) {
     match kind {
         ObjectKind::Freeze => ("AOB", Object::Freeze(freeze("run", &[("line", "id23")]))),
-        ObjectKind::Volume | ObjectKind::Share => ("AO", kind.empty()),
-        _ => ("A", kind.empty()),
+        ObjectKind::Volume | ObjectKind::Share => ("AO", kind.empty().expect("a plain kind")),
+        _ => ("A", kind.empty().expect("a plain kind")),
     }
 }
 
@@ -225,31 +239,31 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::RemoveMember => ("A", Request::RemoveMember(MemberId(99))),
         Kind::ReplaceMember => ("M", Request::ReplaceMember { address: String::new(), csr: String::new() }),
         Kind::UpdateMember => ("M", Request::UpdateMember { address: String::new(), version: String::new() }),
-        Kind::CreateNetwork => ("AO", Request::CreateNetwork(NetworkSpec::default())),
-        Kind::RemoveNetwork => ("AO", Request::RemoveNetwork(nothing())),
+        Kind::CreateNetwork => ("AO", Request::put(Object::Network(NetworkSpec::default()))),
+        Kind::RemoveNetwork => ("AO", Request::delete(ObjectKind::Network, nothing())),
         Kind::Put => ("AOB", Request::put(declared(ObjectKind::Freeze).1)),
         Kind::Delete => ("AOB", Request::delete(ObjectKind::Freeze, NOTHING)),
-        Kind::SetCron => ("AOT", Request::SetCron(cron("mx"))),
+        Kind::SetCron => ("AOT", Request::put(Object::Cron(cron("mx")))),
         // What is not there is nobody's: whoever has a role is told so.
-        Kind::RemoveCron => (PEOPLE, Request::RemoveCron(nothing())),
+        Kind::RemoveCron => (PEOPLE, Request::delete(ObjectKind::Cron, nothing())),
         Kind::SuspendCron => ("AOT", Request::SuspendCron { name: "report".into(), suspended: true }),
         Kind::RunCron => (PEOPLE, Request::RunCron(nothing())),
         Kind::Rebalance => ("AO", Request::Rebalance),
         Kind::Join => ("JX", join()),
         Kind::RenewCertificate => ("AOTBVMN", Request::RenewCertificate { csr: String::new(), key: None }),
-        Kind::CreateUser => ("A", Request::CreateUser(user())),
+        Kind::CreateUser => ("A", Request::put(Object::User(user()))),
         Kind::UpdateUser => {
             ("A", Request::UpdateUser { user: "viewer".into(), change: UserChange::default() })
         }
-        Kind::RemoveUser => ("A", Request::RemoveUser(nothing())),
+        Kind::RemoveUser => ("A", Request::delete(ObjectKind::User, nothing())),
         Kind::RevokeInitCertificate => ("A", Request::RevokeInitCertificate),
         Kind::CertifyUser => ("A", Request::CertifyUser { user: "viewer".into(), csr: String::new() }),
         Kind::ListServices => (READERS, Request::ListServices),
         Kind::GetService => ("AOTBVMD", Request::GetService(ispyb())),
         Kind::ListTasks => (READERS, Request::ListTasks(TaskFilter::default())),
-        Kind::ListNetworks => (READERS, Request::ListNetworks),
+        Kind::ListNetworks => (READERS, Request::List(ObjectKind::Network)),
         Kind::List => (READERS, Request::List(ObjectKind::Freeze)),
-        Kind::ListCrons => (READERS, Request::ListCrons),
+        Kind::ListCrons => (READERS, Request::List(ObjectKind::Cron)),
         Kind::GetNetwork => (READERS, Request::GetNetwork(nothing())),
         Kind::GetEndpoints => (READERS, Request::GetEndpoints(ispyb())),
         Kind::ListNodes => (READERS, Request::ListNodes),
@@ -263,35 +277,37 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::Logs => ("AOTBVMD", logs("ispyb")),
         Kind::Stats => (READERS, Request::Stats { of: Some(ispyb()), follow: false }),
         Kind::Exec => ("AOT", exec("ispyb")),
-        Kind::ListUsers => (READERS, Request::ListUsers),
+        Kind::ListUsers => (READERS, Request::List(ObjectKind::User)),
         Kind::Whoami => ("AOTBVMD", Request::Whoami),
         Kind::CanI => (READERS, Request::CanI { verb: Verb::Deploy, object: Some("shop".into()) }),
         Kind::CreateDeployToken => {
             let (spec, ttl, digest) = (Box::default(), Duration::from_secs(1), TokenDigest([1; 32]));
-            ("A", Request::CreateDeployToken { spec, ttl, digest })
+            ("A", Request::put(Object::DeployToken { spec, ttl, digest }))
         }
-        Kind::RemoveDeployToken => ("A", Request::RemoveDeployToken(nothing())),
-        Kind::ListDeployTokens => (READERS, Request::ListDeployTokens),
+        Kind::RemoveDeployToken => ("A", Request::delete(ObjectKind::DeployToken, nothing())),
+        Kind::ListDeployTokens => (READERS, Request::List(ObjectKind::DeployToken)),
         Kind::GetAudit => ("A", Request::GetAudit { after: 0 }),
         Kind::CheckPolicies => (READERS, Request::CheckPolicies { with: None, ownership: false }),
         Kind::CreateItem => {
-            ("AOT", Request::CreateItem { spec: secret("ispyb", "mx"), value: Clear::new(vec![1]) })
+            ("AOT", Request::put(Object::Item { spec: secret("ispyb", "mx"), value: Clear::new(vec![1]) }))
         }
         Kind::UpdateItem => ("AOT", change_secret(NOTHING)),
-        Kind::RemoveItem => ("AOT", Request::RemoveItem { kind: ItemKind::Secret, name: nothing() }),
+        Kind::RemoveItem => {
+            ("AOT", Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: nothing() })
+        }
         Kind::RotateKey => ("A", Request::RotateKey),
-        Kind::ListItems => (READERS, Request::ListItems(ItemKind::Secret)),
+        Kind::ListItems => (READERS, Request::List(ObjectKind::Item(ItemKind::Secret))),
         Kind::GetItem => (READERS, Request::GetItem { kind: ItemKind::Secret, name: "shop".into() }),
         Kind::GetKeys => (READERS, Request::GetKeys),
         Kind::Exchange => ("X", exchange()),
         Kind::SetLoginMethod => {
-            ("A", Request::SetLoginMethod { spec: Box::new(login_method()), password: None })
+            ("A", Request::put(Object::LoginMethod { spec: Box::new(login_method()), password: None }))
         }
-        Kind::RemoveLoginMethod => ("A", Request::RemoveLoginMethod(nothing())),
+        Kind::RemoveLoginMethod => ("A", Request::delete(ObjectKind::LoginMethod, nothing())),
         Kind::ChangeSession => (PEOPLE, Request::ChangeSession(SessionChange::Close(TokenDigest([1; 32])))),
         Kind::CheckSession => (PEOPLE, Request::CheckSession(TokenDigest([1; 32]))),
         Kind::LogIn => ("X", log_in()),
-        Kind::ListLoginMethods => (READERS, Request::ListLoginMethods),
+        Kind::ListLoginMethods => (READERS, Request::List(ObjectKind::LoginMethod)),
         Kind::ListLogins => ("AOTBVMX", Request::ListLogins),
         Kind::Reenrol => ("NX", Request::Reenrol(Box::new(reenrol()))),
         Kind::JudgeJoiner => ("A", Request::JudgeJoiner { joiner: nothing(), approve: true }),
@@ -329,8 +345,8 @@ fn foreign() -> Vec<Row> {
         harmless("another's", "AO", Request::CreateService(service("shop", "shop").into())),
         harmless("another's", "AO", update(service("shop", "shop"))),
         harmless("given away", "AO", update(service("ispyb", "shop"))),
-        harmless("a team's", "AOT", Request::CreateNetwork(nameless_network("mx"))),
-        harmless("another's", "AO", Request::CreateNetwork(nameless_network("shop"))),
+        harmless("a team's", "AOT", Request::put(Object::Network(nameless_network("mx")))),
+        harmless("another's", "AO", Request::put(Object::Network(nameless_network("shop")))),
         harmless("another's secret", "AO", update(mounting("shop"))),
         harmless("another's certificate", "AO", update(presenting("shop"))),
         harmless("another's volume", "AO", update(with_volume("shop"))),
@@ -344,7 +360,7 @@ fn foreign() -> Vec<Row> {
         harmless("a path of one's own", "AOT", update(at_path("/ispyb"))),
         changing("another's volume", "AO", Request::put(Object::Volume(volume("shop", "ispyb").into()))),
         changing("another's", "AO", Request::put(Object::Share(everybody("network/shop")))),
-        changing("another's", "AO", Request::RemoveNetwork(shop())),
+        changing("another's", "AO", Request::delete(ObjectKind::Network, shop())),
         harmless("own and another's", "AO", Request::ScaleServices(vec![("ispyb".into(), 1), (shop(), 1)])),
         harmless("another's", "AO", Request::RollbackService(shop())),
         harmless("another's", "AO", deploy("shop")),
@@ -358,17 +374,21 @@ fn foreign() -> Vec<Row> {
         changing("all nodes", "AO", Request::put(Object::Freeze(freeze("run", &[])))),
         changing("all nodes", "AO", unfreeze("machine")),
         changing("own line", "AOB", unfreeze("beam")),
-        changing("given away", "AO", Request::SetCron(cron("shop"))),
+        changing("given away", "AO", Request::put(Object::Cron(cron("shop")))),
         changing("a team's", "AOT", Request::RunCron("report".into())),
-        changing("a team's", "AOT", Request::RemoveCron("report".into())),
+        changing("a team's", "AOT", Request::delete(ObjectKind::Cron, "report")),
         changing("to admin", "A", Request::UpdateUser { user: "viewer".into(), change: promoted }),
-        changing("another", "A", Request::RemoveUser("viewer".into())),
-        changing("itself", "A", Request::RemoveDeployToken("ci".into())),
+        changing("another", "A", Request::delete(ObjectKind::User, "viewer")),
+        changing("itself", "A", Request::delete(ObjectKind::DeployToken, "ci")),
         harmless("another's", READERS, Request::GetService(shop())),
         harmless("another's", "AOVM", logs("shop")),
         harmless("another's", "AO", exec("shop")),
         changing("another's", "AO", change_secret("shop")),
-        changing("another's", "AO", Request::RemoveItem { kind: ItemKind::Secret, name: shop() }),
+        changing(
+            "another's",
+            "AO",
+            Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: shop() },
+        ),
     ]
 }
 

@@ -118,8 +118,8 @@ impl<'a> Need<'a> {
             Request::RemoveNode { .. } => Self::Admin(Verb::Nodes),
             Request::CreateToken { .. }
             | Request::RevokeToken(_)
-            | Request::CreateDeployToken { .. }
-            | Request::RemoveDeployToken(_) => Self::Admin(Verb::Tokens),
+            | Request::Put { object: Object::DeployToken { .. }, .. }
+            | Request::Delete { kind: ObjectKind::DeployToken, .. } => Self::Admin(Verb::Tokens),
             Request::Exchange(_) => Self::Exchange,
             Request::SetSettings(_) | Request::JudgeJoiner { .. } => Self::Admin(Verb::Settings),
             Request::TransferLeader { .. } => Self::Lead,
@@ -129,43 +129,39 @@ impl<'a> Need<'a> {
             | Request::UpdateMember { .. }
             | Request::NoteRefusal { .. }
             | Request::NoteExec(_) => Self::Member,
-            Request::CreateNetwork(spec) => Self::CreateNetwork(spec),
-            Request::RemoveNetwork(network) => Self::Network(network),
-            Request::Put { object, .. } => Self::Put(object),
-            Request::Delete { kind, name } => Self::Delete { kind: *kind, name },
-            Request::SetCron(spec) => Self::SetCron(spec),
-            Request::RemoveCron(name) | Request::SuspendCron { name, .. } | Request::RunCron(name) => {
-                Self::Cron(name)
-            }
+            Request::Put { object: Object::Network(spec), .. } => Self::CreateNetwork(spec),
+            Request::Delete { kind: ObjectKind::Network, name: network } => Self::Network(network),
+            Request::Put { object: Object::Cron(spec), .. } => Self::SetCron(spec),
+            Request::Delete { kind: ObjectKind::Cron, name }
+            | Request::SuspendCron { name, .. }
+            | Request::RunCron(name) => Self::Cron(name),
             Request::Rebalance => Self::Operate("rebalance"),
             Request::Join(join) => Self::Join(join.token),
             Request::RenewCertificate { .. } => Self::Renew,
             Request::Reenrol(_) => Self::Reenrol,
-            Request::CreateUser(_)
+            Request::Put { object: Object::User(_), .. }
             | Request::UpdateUser { .. }
-            | Request::RemoveUser(_)
+            | Request::Delete { kind: ObjectKind::User, .. }
             | Request::RevokeInitCertificate
             | Request::CertifyUser { .. } => Self::Admin(Verb::Users),
-            Request::CreateItem { spec, .. } => Self::CreateItem(spec),
-            Request::UpdateItem { kind, name, .. } | Request::RemoveItem { kind, name } => {
-                Self::Item { kind: *kind, name }
-            }
+            Request::Put { object: Object::Item { spec, .. }, .. } => Self::CreateItem(spec),
+            Request::UpdateItem { kind, name, .. }
+            | Request::Delete { kind: ObjectKind::Item(kind), name } => Self::Item { kind: *kind, name },
             Request::RotateKey
             | Request::ConfirmRestore { .. }
             | Request::MoveVolume { .. }
             | Request::SetVolumeHome { .. }
             | Request::RotateAuthority { .. }
             | Request::FinishRotation { .. } => Self::Admin(Verb::Settings),
-            Request::SetLoginMethod { .. } | Request::RemoveLoginMethod(_) => Self::Admin(Verb::Users),
+            Request::Put { object: Object::LoginMethod { .. }, .. }
+            | Request::Delete { kind: ObjectKind::LoginMethod, .. } => Self::Admin(Verb::Users),
             Request::ChangeSession(_) | Request::CheckSession(_) => Self::Session,
             Request::LogIn(_) => Self::LogIn,
             Request::ListLogins => Self::Greet,
             Request::ListServices
             | Request::GetService(_)
             | Request::ListTasks(_)
-            | Request::ListNetworks
             | Request::List(_)
-            | Request::ListCrons
             | Request::CheckPolicies { .. }
             | Request::GetNetwork(_)
             | Request::GetEndpoints(_)
@@ -177,13 +173,9 @@ impl<'a> Need<'a> {
             | Request::GetTraffic { .. }
             | Request::Explain(_)
             | Request::Watch { .. }
-            | Request::ListUsers
             | Request::Stats { .. }
-            | Request::ListDeployTokens
-            | Request::ListItems(_)
             | Request::GetItem { .. }
             | Request::GetKeys
-            | Request::ListLoginMethods
             | Request::ListJoiners
             | Request::GetAuthority => Self::Read,
             Request::Logs { of, .. } => Self::Logs(of),
@@ -201,6 +193,8 @@ impl<'a> Need<'a> {
             }
             Request::GetAudit { .. } => Self::Audit,
             Request::Whoami | Request::CanI { .. } => Self::Myself,
+            Request::Put { object, .. } => Self::Put(object),
+            Request::Delete { kind, name } => Self::Delete { kind: *kind, name },
         }
     }
 }

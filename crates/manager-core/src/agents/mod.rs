@@ -23,6 +23,7 @@ use std::{
 
 use control::Liveness;
 use model::{
+    cluster::ObjectKind,
     id::{NodeId, ServiceId},
     service::TemplateVersion,
     time::Instant,
@@ -101,7 +102,8 @@ impl Agents {
                     of != id || service.is_some_and(|service| service.template_of(*template).is_some())
                 });
             }
-            Change::Cluster => lead.restore.issuer.invalidate(),
+            Change::Object(ObjectKind::Volume | ObjectKind::Item(_), _) => {}
+            Change::Cluster | Change::Object(..) => lead.restore.issuer.invalidate(),
             _ => {}
         }
     }

@@ -192,7 +192,11 @@ fn need_not_wait(store: &Store, effects: &Effects, work: &Work) -> Result<(), Ap
     let Work::Propose(command) = work else { return Ok(()) };
     // Settings that replace all others were not made of those, and an update names what it was
     // made of.
-    let waits = |subject: &Subject| !matches!(subject, Subject::Settings | Subject::Service(_));
+    if Store::is_judged(command) && effects.proposals().changes_policies() {
+        return effects.proposals().has_no_change_of(&Subject::Policies);
+    }
+    let waits =
+        |subject: &Subject| !matches!(subject, Subject::Settings | Subject::Policies | Subject::Service(_));
     if let Some(subject) = Subject::of(command).filter(waits) {
         effects.proposals().has_no_change_of(&subject)?;
     }
@@ -219,6 +223,9 @@ fn need_not_wait(store: &Store, effects: &Effects, work: &Work) -> Result<(), Ap
         // What outlived a removal would reach whoever has that name next.
         Command::Put { object: Object::Share(share), .. } => {
             share.name.parse().map_or(Ok(()), |it| effects.proposals().has_no_holder_of(&it))?
+        }
+        Command::RunCron { id, .. } if let Some(cron) = store.cron(*id) => {
+            effects.proposals().has_no_change_of(&Subject::Cron(cron.spec.name.clone()))?;
         }
         Command::RemoveNetwork { .. } => {
             held_by(store, command).iter().try_for_each(|it| effects.proposals().has_no_holder_of(it))?
@@ -335,13 +342,11 @@ fn admit(
             }
             Command::RemoveNode { id: node.id, force }
         }
-        Request::CreateNetwork(spec) => new_network(parts.raft.store(), parts.effects, spec)?,
-        Request::RemoveNetwork(network) => remove_network(parts.raft.store(), &network)?,
-        Request::Put { object, expected, .. } => {
-            may_plan(parts.raft, identity, &object)?;
-            has_one_spelling(parts.raft.store(), &object)?;
-            shares_what_stays(parts.raft.store(), &object)?;
-            Command::Put { object: parts.pki.seal_object(parts.raft, object)?, expected }
+        Request::Put { object: Object::Network(spec), .. } => {
+            new_network(parts.raft.store(), parts.effects, spec)?
+        }
+        Request::Delete { kind: ObjectKind::Network, name: network } => {
+            remove_network(parts.raft.store(), &network)?
         }
         Request::MoveVolume { volume, to, replace } => {
             move_volume(parts.raft, parts.effects, volume, to.as_deref(), replace)?
@@ -349,14 +354,10 @@ fn admit(
         Request::SetVolumeHome { volume, node } => {
             set_volume_home(parts.raft.store(), parts.effects, &volume, &node)?
         }
-        Request::Delete { kind, name } => {
-            if kind == ObjectKind::Volume {
-                parts.raft.store().may_forget_volume(&name)?;
-            }
-            Command::Delete { kind, name }
+        Request::Put { object: Object::Cron(spec), .. } => set_cron(parts, spec)?,
+        Request::Delete { kind: ObjectKind::Cron, name } => {
+            Command::RemoveCron { id: find_cron(parts.raft.store(), &name)?.id }
         }
-        Request::SetCron(spec) => set_cron(parts, spec)?,
-        Request::RemoveCron(name) => Command::RemoveCron { id: find_cron(parts.raft.store(), &name)?.id },
         Request::SuspendCron { name, suspended } => suspend_cron(parts, &name, suspended)?,
         Request::RunCron(name) => run_cron(parts.raft.store(), parts.effects, &name)?,
         Request::Rebalance => Command::MoveTasks(
@@ -412,16 +413,18 @@ fn admit(
         Request::FinishRotation { current, leave_behind } => {
             finish_rotation(parts.raft, current, leave_behind)?
         }
-        Request::CreateUser(spec) => Command::CreateUser { id: UserId(parts.effects.next_id()), spec },
+        Request::Put { object: Object::User(spec), .. } => {
+            Command::CreateUser { id: UserId(parts.effects.next_id()), spec }
+        }
         Request::UpdateUser { user, change } => {
             update_user(parts.raft.store(), parts.effects, &user, change)?
         }
         Request::RevokeInitCertificate => revoke_init_certificate(identity)?,
-        Request::RemoveUser(user) => remove_user(parts.raft.store(), &user)?,
+        Request::Delete { kind: ObjectKind::User, name: user } => remove_user(parts.raft.store(), &user)?,
         Request::CertifyUser { user, csr } => {
             return certify_user(parts.raft.store(), handle, identity, &user, csr).map(Work::Issue);
         }
-        Request::CreateDeployToken { spec, ttl, digest } => {
+        Request::Put { object: Object::DeployToken { spec, ttl, digest }, .. } => {
             let expires = parts.raft.cluster_time() + ttl;
             Command::CreateDeployToken {
                 id: DeployTokenId(parts.effects.next_id()),
@@ -430,13 +433,17 @@ fn admit(
                 expires,
             }
         }
-        Request::RemoveDeployToken(name) => Command::RemoveDeployToken { name },
+        Request::Delete { kind: ObjectKind::DeployToken, name } => Command::RemoveDeployToken { name },
         Request::Exchange(exchange) => exchange_id_token(parts.raft, parts.effects, *exchange)?,
-        Request::CreateItem { spec, value } => create_item(parts.raft, parts.pki, spec, &value)?,
+        Request::Put { object: Object::Item { spec, value }, .. } => {
+            create_item(parts.raft, parts.pki, spec, &value)?
+        }
         Request::UpdateItem { kind, name, value, same, except } => {
             update_item(parts.raft, parts.pki, kind, name, &value, same, except)?
         }
-        Request::RemoveItem { kind, name } => remove_item(parts.raft.store(), kind, name)?,
+        Request::Delete { kind: ObjectKind::Item(kind), name } => {
+            remove_item(parts.raft.store(), kind, name)?
+        }
         Request::ConfirmRestore { keep_credentials } => {
             confirm_restore(parts.raft.store(), identity, keep_credentials)?
         }
@@ -455,9 +462,11 @@ fn admit(
             parts.volumes.data_ended(parts.raft, parts.effects, parts.pki, parts.agents, &end);
             end_of(*end, asked)
         }
-        Request::SetLoginMethod { spec, password } => parts.pki.login_method(parts.raft, spec, password)?,
+        Request::Put { object: Object::LoginMethod { spec, password }, .. } => {
+            parts.pki.login_method(parts.raft, spec, password)?
+        }
         Request::ChangeSession(change) => Command::ChangeSession(change),
-        Request::RemoveLoginMethod(name) => Command::RemoveLoginMethod { name },
+        Request::Delete { kind: ObjectKind::LoginMethod, name } => Command::RemoveLoginMethod { name },
         Request::LogIn(_) => {
             return Err(ApiError::internal("a proof was taken for a change"));
         }
@@ -466,6 +475,18 @@ fn admit(
         }
         reads!() => {
             return Err(ApiError::internal("a read was taken for a change"));
+        }
+        Request::Put { object, expected, .. } => {
+            may_plan(parts.raft, identity, &object)?;
+            has_one_spelling(parts.raft.store(), &object)?;
+            shares_what_stays(parts.raft.store(), &object)?;
+            Command::Put { object: parts.pki.seal_object(parts.raft, object)?, expected }
+        }
+        Request::Delete { kind, name } => {
+            if kind == ObjectKind::Volume {
+                parts.raft.store().may_forget_volume(&name)?;
+            }
+            Command::Delete { kind, name }
         }
     };
     Ok(Work::Propose(command))
@@ -584,10 +605,16 @@ fn purpose_of(store: &Store, handle: u64, command: &Command) -> Purpose {
     let volumes: Vec<String> =
         mounts.filter_map(|mount| Some(mount.exclusive_volume()?.to_owned())).collect();
     let counted = store.counted_of(command);
-    let subject = Subject::of(command);
+    let subjects = match command {
+        // A policy allows a count beyond its limit if it is lower than the present one.
+        Command::ScaleServices(scales) if !store.policies().is_empty() => {
+            scales.iter().map(|(id, _)| Subject::Service(*id)).collect()
+        }
+        _ => Vec::from_iter(Subject::of(command)),
+    };
     let holds = held_by(store, command);
-    if !volumes.is_empty() || !counted.is_empty() || subject.is_some() || !holds.is_empty() {
-        return Purpose::Declare { handle, volumes, counted, subject, holds };
+    if !volumes.is_empty() || !counted.is_empty() || !subjects.is_empty() || !holds.is_empty() {
+        return Purpose::Declare { handle, volumes, counted, subjects, holds };
     }
     match command {
         Command::UpdateUser { id, .. } | Command::RemoveUser { id } => {

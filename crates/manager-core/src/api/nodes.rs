@@ -104,8 +104,7 @@ fn has_room_elsewhere(
     spec: &NodeSpec,
 ) -> Result<(), ApiError> {
     // Of two drains at once each would count on the other's node.
-    let is_of_node =
-        |purpose: &Purpose| matches!(purpose, Purpose::Declare { subject: Some(Subject::Node(_)), .. });
+    let is_of_node = |purpose: &Purpose| matches!(purpose, Purpose::Declare { subjects, .. } if matches!(subjects[..], [Subject::Node(_)]));
     if effects.proposals().any(is_of_node) && store.tasks_on_node(node.id).next().is_some() {
         let message = message!(NodeChangeInProgress);
         return Err(ApiError::new(ErrorCode::Unavailable, message));

@@ -59,7 +59,7 @@ fn foresee(
     let mut next: Store = raft.store().clone();
     let at = raft.cluster_time();
     let apply = |next: &mut Store, actor: Identity, command| {
-        let entry = Entry { at, request: None, actor, command, origin: Origin::default() };
+        let entry = Entry { at, request: None, actor, command, origin: Origin::default(), is_admitted: true };
         next.apply(next.applied() + 1, &entry)
     };
     let declared = match &command {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus::Role;
 use model::{
     access::identity::Identity,
-    cluster::Member,
+    cluster::{Member, ObjectKind},
     message,
     node::NodeState,
     request::{ApiError, ClusterStatus, ErrorCode, Request, Response, Waiting},
@@ -39,7 +39,7 @@ impl Api {
             Request::ListTasks(filter) => Question::Tasks(filter.clone()),
             Request::ListNodes => Question::Nodes,
             Request::GetNode(reference) => Question::Node(reference.clone()),
-            Request::ListNetworks => Question::Networks,
+            Request::List(ObjectKind::Network) => Question::Networks,
             Request::GetNetwork(reference) => Question::Network(reference.clone()),
             Request::CheckPolicies { with, ownership } => {
                 Question::Policies { with: with.clone(), ownership: *ownership }
@@ -149,27 +149,29 @@ pub(super) fn answer_listing(
 /// The answer to a read, from the state as it is applied here.
 pub(super) fn read_view(parts: &Parts<'_>, request: &Request) -> Result<Response, ApiError> {
     Ok(match request {
-        Request::List(kind) => parts.images.list_objects(parts.raft, *kind),
-        Request::ListCrons => Response::Crons(parts.raft.store().crons().cloned().collect()),
+        Request::List(ObjectKind::Cron) => Response::Crons(parts.raft.store().crons().cloned().collect()),
         Request::GetEndpoints(reference) => Response::Endpoints(Box::new(
             parts.routing.endpoints(parts.raft.store(), parts.raft.store().resolve_service(reference)?),
         )),
         Request::ListMembers => Response::Members(member_rows(parts.raft)),
         Request::ListTokens => Response::Tokens(parts.raft.store().tokens().cloned().collect()),
-        Request::ListDeployTokens => Response::DeployTokens(deploy_token_views(parts.raft)),
+        Request::List(ObjectKind::DeployToken) => Response::DeployTokens(deploy_token_views(parts.raft)),
         Request::GetTraffic { of, span } => {
             Response::Traffic(parts.routing.traffic_view(parts.raft, of.as_deref(), *span)?)
         }
-        Request::ListUsers => Response::Users(parts.raft.store().users().to_vec()),
+        Request::List(ObjectKind::User) => Response::Users(parts.raft.store().users().to_vec()),
         Request::GetAudit { after } => audit_page(parts.raft.store(), *after)?,
-        Request::ListItems(kind) => item_views(parts.raft, parts.pki, *kind),
+        Request::List(ObjectKind::Item(kind)) => item_views(parts.raft, parts.pki, *kind),
         Request::GetItem { kind, name } => item_with_value(parts.raft, parts.pki, *kind, name)?,
         Request::GetKeys => Response::Keys(parts.pki.keys_view(parts.raft)),
-        Request::ListLoginMethods => Response::LoginMethods(parts.auth.login_method_views(parts.raft)),
+        Request::List(ObjectKind::LoginMethod) => {
+            Response::LoginMethods(parts.auth.login_method_views(parts.raft))
+        }
         Request::ListLogins => Response::Logins(login_offers(parts.raft.store())),
         Request::ListJoiners => Response::Joiners(parts.members.joiner_views(parts.raft)),
         Request::GetAuthority => Response::Authority(Box::new(authority_view(parts.raft.store())?)),
         // Changes, and what is answered with more than the state.
+        Request::List(kind) => parts.images.list_objects(parts.raft, *kind),
         _ => {
             return Err(ApiError::internal("this request has no view"));
         }

@@ -12,7 +12,7 @@ use model::{
         deployer::{DeployToken, DeployTokenView, DeployVerb, TokenDigest},
         identity::Identity,
     },
-    cluster::ObjectKind,
+    cluster::{Object, ObjectKind},
     id::DeployTokenId,
     message,
     registry::{HUB, tells_registry},
@@ -68,15 +68,16 @@ fn need(request: &Request) -> Need<'_> {
         Request::RemoveService(_) => Need::Never("remove services"),
         Request::UpdateNode { .. } | Request::RemoveNode { .. } => Need::Never("change nodes"),
         Request::CreateToken { .. } | Request::RevokeToken(_) => Need::Never("make or revoke join tokens"),
-        Request::CreateDeployToken { .. } | Request::RemoveDeployToken(_) => {
+        Request::Put { object: Object::DeployToken { .. }, .. }
+        | Request::Delete { kind: ObjectKind::DeployToken, .. } => {
             Need::Never("make or remove deploy tokens")
         }
-        Request::CreateUser(_)
+        Request::Put { object: Object::User(_), .. }
         | Request::UpdateUser { .. }
-        | Request::RemoveUser(_)
+        | Request::Delete { kind: ObjectKind::User, .. }
         | Request::RevokeInitCertificate
         | Request::CertifyUser { .. } => Need::Never("make, change or remove users"),
-        Request::ListUsers => Need::Never("list users"),
+        Request::List(ObjectKind::User) => Need::Never("list users"),
         Request::Whoami => Need::Nothing,
         Request::CanI { .. } => Need::Never("ask about roles"),
         Request::SetSettings(_) | Request::JudgeJoiner { .. } => Need::Never("change settings"),
@@ -93,39 +94,42 @@ fn need(request: &Request) -> Need<'_> {
         | Request::RemoveMember(_)
         | Request::ReplaceMember { .. }
         | Request::UpdateMember { .. } => Need::Never("change managers"),
-        Request::CreateNetwork(_) | Request::RemoveNetwork(_) => Need::Never("change networks"),
-        Request::Put { object, .. } => Need::Objects(object.kind()),
-        Request::Delete { kind, .. } | Request::List(kind) => Need::Objects(*kind),
-        Request::SetCron(_) | Request::RemoveCron(_) | Request::SuspendCron { .. } | Request::RunCron(_) => {
-            Need::Never("change or run crons")
-        }
+        Request::Put { object: Object::Network(_), .. }
+        | Request::Delete { kind: ObjectKind::Network, .. } => Need::Never("change networks"),
+        Request::Put { object: Object::Cron(_), .. }
+        | Request::Delete { kind: ObjectKind::Cron, .. }
+        | Request::SuspendCron { .. }
+        | Request::RunCron(_) => Need::Never("change or run crons"),
         Request::Rebalance => Need::Never("move replicas"),
         Request::MoveVolume { .. } | Request::SetVolumeHome { .. } => Need::Never("move volumes"),
         Request::Join(_) => Need::Never("join"),
         Request::RenewCertificate { .. } | Request::Reenrol(_) => Need::Never("have a certificate"),
         Request::ListServices => Need::Never("list services"),
         Request::ListTasks(_) => Need::Never("list tasks"),
-        Request::ListNetworks | Request::GetNetwork(_) => Need::Never("see networks"),
-        Request::ListCrons => Need::Never("list crons"),
-        Request::CreateItem { .. } | Request::UpdateItem { .. } | Request::RemoveItem { .. } => {
-            Need::Never("change secrets or configs")
-        }
-        Request::ListItems(_) | Request::GetItem { .. } => Need::Never("see secrets or configs"),
+        Request::List(ObjectKind::Network) | Request::GetNetwork(_) => Need::Never("see networks"),
+        Request::List(ObjectKind::Cron) => Need::Never("list crons"),
+        Request::Put { object: Object::Item { .. }, .. }
+        | Request::UpdateItem { .. }
+        | Request::Delete { kind: ObjectKind::Item(_), .. } => Need::Never("change secrets or configs"),
+        Request::List(ObjectKind::Item(_)) | Request::GetItem { .. } => Need::Never("see secrets or configs"),
         Request::RotateKey | Request::GetKeys => Need::Never("ask about data keys"),
-        Request::SetLoginMethod { .. } | Request::RemoveLoginMethod(_) => Need::Never("change login methods"),
+        Request::Put { object: Object::LoginMethod { .. }, .. }
+        | Request::Delete { kind: ObjectKind::LoginMethod, .. } => Need::Never("change login methods"),
         Request::LogIn(_) | Request::ChangeSession(_) | Request::CheckSession(_) => Need::Never("log in"),
-        Request::ListLoginMethods | Request::ListLogins => Need::Never("list login methods"),
+        Request::List(ObjectKind::LoginMethod) | Request::ListLogins => Need::Never("list login methods"),
         Request::CheckPolicies { .. } => Need::Never("see policies"),
         Request::GetEndpoints(_) => Need::Never("see endpoints"),
         Request::ListNodes | Request::GetNode(_) => Need::Never("see nodes"),
         Request::ListMembers => Need::Never("list managers"),
         Request::ListTokens => Need::Never("list join tokens"),
-        Request::ListDeployTokens => Need::Never("list deploy tokens"),
+        Request::List(ObjectKind::DeployToken) => Need::Never("list deploy tokens"),
         Request::GetAudit { .. } => Need::Never("read the audit"),
         Request::Exchange(_) => Need::Never("present an ID token beside it"),
         Request::GetStatus => Need::Never("see the status of the cluster"),
         Request::GetTraffic { .. } => Need::Never("see the requests of services"),
         Request::Explain(_) => Need::Never("ask why something is as it is"),
+        Request::Put { object, .. } => Need::Objects(object.kind()),
+        Request::Delete { kind, .. } | Request::List(kind) => Need::Objects(*kind),
     }
 }
 

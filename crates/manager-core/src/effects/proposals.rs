@@ -9,7 +9,7 @@ use bytes::Bytes;
 use model::{
     access::{identity::Identity, share::Resource},
     audit::Origin,
-    cluster::backup::SealTo,
+    cluster::{Object, ObjectKind, backup::SealTo},
     command::{Command, Entry},
     id::{MemberId, NodeId, ServiceId, UserId},
     message,
@@ -17,6 +17,7 @@ use model::{
     service::item::ItemKind,
     time::ClusterTime,
 };
+use planted::Bug;
 use proto::codec::Message as _;
 use store::Counted;
 
@@ -42,13 +43,13 @@ pub(crate) enum Purpose {
     Issue(Box<Issue>),
     /// A client that changes a user: until it is applied, what that user asks waits.
     ChangeUser { handle: u64, user: UserId },
-    /// A client whose declaration writes to these volumes, counts towards quotas, changes this
-    /// subject or holds these resources: until it is applied, the state shows none of that.
+    /// A client whose declaration writes to these volumes, counts towards quotas, changes these
+    /// subjects or holds these resources: until it is applied, the state shows none of that.
     Declare {
         handle: u64,
         volumes: Vec<String>,
         counted: Vec<Counted<'static>>,
-        subject: Option<Subject>,
+        subjects: Vec<Subject>,
         holds: Vec<Resource>,
     },
     /// The control loop.
@@ -110,6 +111,8 @@ impl Purpose {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Subject {
     Settings,
+    /// Any of them. No command is judged by policies that are about to change.
+    Policies,
     /// Their addresses.
     Networks,
     Node(NodeId),
@@ -123,6 +126,8 @@ impl Subject {
     pub(crate) fn of(command: &Command) -> Option<Self> {
         Some(match command {
             Command::SetSettings(_) => Self::Settings,
+            Command::Put { object: Object::Policy(_), .. }
+            | Command::Delete { kind: ObjectKind::Policy, .. } => Self::Policies,
             Command::CreateNetwork { .. } => Self::Networks,
             Command::UpdateNode { id, .. } => Self::Node(*id),
             Command::SetCron { spec, .. } => Self::Cron(spec.name.clone()),
@@ -159,6 +164,16 @@ impl Proposals {
         self.queue.len() + self.flight.len()
     }
 
+    /// Whether a proposal waits to be handed to consensus.
+    pub(crate) fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Whether a change of the policies is not applied yet.
+    pub(crate) fn changes_policies(&self) -> bool {
+        self.has_no_change_of(&Subject::Policies).is_err() && !planted::is(Bug::PolicyNotAsked)
+    }
+
     fn take(&mut self, index: u64) -> Option<InFlight> {
         let flight = self.flight.remove(&index)?;
         self.clients -= usize::from(flight.purpose.is_client());
@@ -173,7 +188,9 @@ impl Proposals {
     /// # Errors
     /// A change of it is not applied yet; clients ask again.
     pub(crate) fn has_no_change_of(&self, wanted: &Subject) -> Result<(), ApiError> {
-        self.has_none(|purpose| matches!(purpose, Purpose::Declare { subject: Some(it), .. } if it == wanted))
+        self.has_none(
+            |purpose| matches!(purpose, Purpose::Declare { subjects, .. } if subjects.contains(wanted)),
+        )
     }
 
     /// # Errors
@@ -212,7 +229,7 @@ impl Effects {
     pub(crate) fn propose_own(&mut self, command: Command, purpose: Purpose) {
         let actor = Identity::Manager(self.member);
         let (at, origin) = (ClusterTime::default(), Origin::default());
-        self.enqueue(Entry { at, request: None, actor, command, origin }, purpose);
+        self.enqueue(Entry { at, request: None, actor, command, origin, is_admitted: false }, purpose);
     }
 
     /// Queues a client's change.
@@ -238,7 +255,10 @@ impl Effects {
             Command::Audit(_) => Identity::Manager(self.member),
             _ => identity.clone(),
         };
-        self.enqueue(Entry { at: ClusterTime::default(), request, actor, command, origin }, purpose);
+        self.enqueue(
+            Entry { at: ClusterTime::default(), request, actor, command, origin, is_admitted: false },
+            purpose,
+        );
         Ok(())
     }
 
@@ -247,11 +267,11 @@ impl Effects {
         self.proposals.queue.push_back(Queued { entry, purpose });
     }
 
-    /// Hands the queued entries to `propose` as one batch, each with a time from `stamp`. `propose`
+    /// Hands the queued entries to `propose` as one batch, each completed by `stamp`. `propose`
     /// returns the index of the first entry and the term. Returns whether anything was proposed.
     pub(crate) fn propose_batch(
         &mut self,
-        mut stamp: impl FnMut() -> ClusterTime,
+        mut stamp: impl FnMut(&mut Entry),
         propose: impl FnOnce(Vec<Bytes>) -> Option<(u64, u64)>,
     ) -> bool {
         let (mut batch, mut taken, mut size) = (Vec::new(), Vec::new(), 0);
@@ -259,7 +279,7 @@ impl Effects {
             && size < MAX_ENTRY
             && let Some(Queued { mut entry, purpose }) = self.proposals.queue.pop_front()
         {
-            entry.at = stamp();
+            stamp(&mut entry);
             let bytes = entry.to_bytes();
             if bytes.len() > MAX_ENTRY && purpose.is_client() {
                 self.proposals.clients -= 1;

@@ -8,6 +8,7 @@ mod signatures;
 pub(crate) mod tags;
 
 use model::{
+    cluster::ObjectKind,
     id::{NodeId, ServiceId},
     service::{
         TemplateVersion,
@@ -48,7 +49,9 @@ impl Images {
         let Some(lead) = &mut self.lead else { return };
         match change {
             Change::Service(id) => lead.pins.service_changed(*id, store),
-            Change::Cluster => lead.registries.on_declaration_changed(&store.default_registry()),
+            Change::Cluster | Change::Object(ObjectKind::Registry, _) => {
+                lead.registries.on_declaration_changed(&store.default_registry())
+            }
             _ => {}
         }
     }

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use model::{
+    cluster::Object,
     command::Command,
     policy::{
         Policy, Refusal, Require,
@@ -65,7 +66,9 @@ impl Images {
                 spec.template.container.image.clone_from(image);
                 (Arc::new(spec), Some(old))
             }
-            Request::SetCron(spec) if !spec.suspended => (known_as(&spec.job, &spec.name), None),
+            Request::Put { object: Object::Cron(spec), .. } if !spec.suspended => {
+                (known_as(&spec.job, &spec.name), None)
+            }
             Request::SuspendCron { name, suspended: false } => {
                 (known_as(&raft.store().cron_by_name(name)?.spec.job, name), None)
             }

@@ -87,6 +87,7 @@ impl Manager {
                 self.pki.on_authority_changed();
                 self.api.on_identities_changed();
             }
+            Change::Object(..) => self.api.on_identities_changed(),
             Change::Member(_) => self.on_member_changed(),
             Change::Node(id) if self.raft.store().node(*id).is_none() => {
                 self.agents.on_node_removed(&self.raft, &mut self.effects, &self.pki, *id)

@@ -16,10 +16,15 @@ impl Raft {
     /// Proposes the queued entries, unless a write of entries is under way. Returns whether anything
     /// was proposed.
     pub(crate) fn flush_proposals(&mut self, effects: &mut Effects) -> bool {
-        if !self.is_serving() || self.node.is_writing() {
+        if !self.is_serving() || self.node.is_writing() || !effects.proposals().has_queued() {
             return false;
         }
-        effects.propose_batch(|| self.stamps.take(self.now), |batch| self.node.propose(batch).ok())
+        // A manager of an earlier release judges every entry when it applies it, so all have to.
+        let is_admitted = self.runs_one_version();
+        effects.propose_batch(
+            |entry| (entry.at, entry.is_admitted) = (self.stamps.take(self.now), is_admitted),
+            |batch| self.node.propose(batch).ok(),
+        )
     }
 
     /// The next output of consensus.

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use consensus::{MAX_SNAPSHOT, SnapshotMeta};
 use model::{
+    cluster::Object,
     message,
     request::{ApiError, ErrorCode, Request, Waiting},
     status::SubjectKind,
@@ -102,9 +103,9 @@ impl Raft {
         let adds = matches!(
             request,
             Request::CreateService(_)
-                | Request::CreateItem { .. }
+                | Request::Put { object: Object::Item { .. }, .. }
                 | Request::UpdateItem { .. }
-                | Request::SetCron(_)
+                | Request::Put { object: Object::Cron(_), .. }
         );
         if !adds || self.snapshots.size < FULL {
             return Ok(());

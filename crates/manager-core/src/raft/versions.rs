@@ -12,7 +12,7 @@ use model::{
         UserChange,
         identity::{Identity, JoinRole},
     },
-    cluster::Member,
+    cluster::{Member, ObjectKind},
     exec::Work,
     message,
     request::{ApiError, ErrorCode, JoinRequest, Request},
@@ -123,8 +123,8 @@ fn pauses_during_upgrade(ask: &Ask) -> bool {
         | Request::LogIn(_)
         | Request::Exchange(_)
         | Request::RevokeToken(_)
-        | Request::RemoveDeployToken(_)
-        | Request::RemoveUser(_)
+        | Request::Delete { kind: ObjectKind::DeployToken, .. }
+        | Request::Delete { kind: ObjectKind::User, .. }
         | Request::Backup(_) => false,
         // A user of a directory who is only removed comes back at the next login.
         Request::UpdateUser { change, .. } => *change != UserChange { disabled: Some(true), ..UserChange::default() },

@@ -11,6 +11,7 @@ mod tables;
 use std::collections::BTreeMap;
 
 use model::{
+    cluster::ObjectKind,
     id::NodeId,
     node::session::Fence,
     time::{ClusterTime, Instant},
@@ -60,7 +61,10 @@ impl Routing {
     pub(crate) fn note_change(&mut self, store: &Store, change: &Change) {
         let Some(lead) = &mut self.lead else { return };
         lead.routes.note(change, store);
-        lead.certificates.stale |= matches!(change, Change::Service(_) | Change::Cluster);
+        lead.certificates.stale |= matches!(
+            change,
+            Change::Service(_) | Change::Cluster | Change::Object(ObjectKind::AcmeAuthority, _)
+        );
         match change {
             Change::Task(id) if let Some(task) = store.task(*id) => lead.routes.note_task(task, store),
             Change::Node(id) if store.node(*id).is_none() => lead.outliers.forget_node(*id),

@@ -11,7 +11,7 @@ use std::{
 
 use control::routes;
 use model::{
-    cluster::sealed::Clear,
+    cluster::{ObjectKind, sealed::Clear},
     id::{NetworkId, NodeId, ServiceId},
     node::{
         Node, NodeState,
@@ -159,17 +159,18 @@ impl Routes {
                 self.dirty.extend(services);
             }
             // Perhaps a certificate of a published port.
-            Change::Items => {
+            Change::Object(ObjectKind::Item(_), _) => {
                 let secured = store
                     .services()
                     .filter(|service| service.spec.ports.iter().any(|port| port.tls().is_some()));
                 self.dirty.extend(secured.map(|service| service.id));
             }
             // Perhaps the end of a failover, until which they are out of rotation.
-            Change::Cluster => {
+            Change::Cluster | Change::Object(ObjectKind::Volume, _) => {
                 self.dirty.extend(store.services().filter(|it| it.spec.failover.is_some()).map(|it| it.id));
             }
-            Change::Task(_) | Change::Member(_) | Change::Token(_) | Change::Cron(_) => {}
+            Change::Task(_) | Change::Member(_) | Change::Token(_) | Change::Cron(_) | Change::Object(..) => {
+            }
         }
     }
 

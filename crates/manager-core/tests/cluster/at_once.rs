@@ -47,8 +47,9 @@ fn settings_that_two_change_have_both_changes() {
 #[test]
 fn networks_get_addresses_of_their_own() {
     let mut world = world(602);
-    let create =
-        |name: &str| Request::CreateNetwork(NetworkSpec { name: name.into(), ..NetworkSpec::default() });
+    let create = |name: &str| {
+        Request::put(Object::Network(NetworkSpec { name: name.into(), ..NetworkSpec::default() }))
+    };
     at_once(&mut world, ["one", "two", "three"].map(create));
     assert_eq!(world.store(ONE).networks().count(), 3);
 }
@@ -70,7 +71,7 @@ fn secret_gets_a_version_for_each_value() {
     let mut world = world(604);
     let (kind, name) = (ItemKind::Secret, "password");
     let spec = ItemSpec { kind, name: name.into(), labels: [].into(), template: false };
-    world.admin(Request::CreateItem { spec, value: Clear::new("first") });
+    world.admin(Request::put(Object::Item { spec, value: Clear::new("first") }));
     let update = |value: &str| {
         let value = Clear::new(value.to_owned());
         Request::UpdateItem { kind, name: name.into(), value, same: false, except: Vec::new() }

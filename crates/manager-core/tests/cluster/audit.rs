@@ -9,6 +9,7 @@ use model::{
         identity::{Identity, Role},
     },
     audit::{Record, Verdict},
+    cluster::Object,
     command::{Command, Entry},
     request::{ErrorCode, Request, Response},
     traffic::route::IngressPort,
@@ -227,11 +228,11 @@ fn a_record_says_which_home_was_set_and_takes_no_update_for_a_deployment() {
 fn a_record_says_whether_a_user_was_disabled_or_enabled() {
     let mut world = World::new(10);
     let roles = vec!["viewer".parse().expect("a role")];
-    world.admin(Request::CreateUser(UserSpec {
+    world.admin(Request::put(Object::User(UserSpec {
         name: "ann".into(),
         roles,
         life: Duration::from_secs(3_600),
-    }));
+    })));
     for (disabled, reason) in [(true, "disabled"), (false, "enabled")] {
         let change = UserChange { disabled: Some(disabled), ..UserChange::default() };
         world.admin(Request::UpdateUser { user: "ann".into(), change });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use manager_core::{Backup, Config, Event, restore};
 use model::{
     access::identity::Identity,
-    cluster::{ClusterSettings, backup::SealTo},
+    cluster::{ClusterSettings, Object, backup::SealTo},
     id::{MemberId, TaskId},
     message,
     node::session::{AgentMessage, TaskReport},
@@ -254,9 +254,9 @@ fn a_volume_that_only_a_cron_mounts_is_doubted_too() {
     world.admin(Request::RemoveService("db".into()));
     world.until("it is gone", |world| world.store(ONE).services().next().is_none());
     let (name, schedule) = ("dump".into(), "1 1 1 1 *".into());
-    world.admin(Request::SetCron(
+    world.admin(Request::put(Object::Cron(
         model::service::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
-    ));
+    )));
     let own = world.agents.keys().copied().find(|node| *node != other).expect("its node");
     let has_it =
         |world: &mut World, node| world.agents.get_mut(&node).expect("known").volumes = vec!["data".into()];

@@ -81,7 +81,9 @@ fn certificate_is_ordered_once_and_renewed_after_two_thirds_of_its_life_by_whoev
     let said = why(&mut world);
     assert!(!said.contains("certificate"), "{said}");
 
-    let Response::Items(items) = world.admin(Request::ListItems(ItemKind::Secret)) else { panic!("secrets") };
+    let Response::Items(items) = world.admin(Request::List(ObjectKind::Item(ItemKind::Secret))) else {
+        panic!("secrets")
+    };
     assert_eq!(items, [], "nobody is shown them");
 
     world.crash(world.leader().expect("a leader"));
@@ -162,7 +164,7 @@ fn certificate_for_which_there_is_no_room_is_not_ordered() {
     for number in 0..MAX_ITEMS {
         let (kind, name) = (ItemKind::Config, format!("c{number}"));
         let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
-        world.admin(Request::CreateItem { spec, value: Clear::new("x") });
+        world.admin(Request::put(Object::Item { spec, value: Clear::new("x") }));
     }
     authority(&mut world, "it@site.example");
     world.insist(admin(), web()).expect("declared");
@@ -228,7 +230,7 @@ fn first_orders_with_a_binding_open_one_account() {
     world.issue = Some(issues);
     let item =
         ItemSpec { kind: ItemKind::Secret, name: "eab".into(), labels: BTreeMap::new(), template: false };
-    world.admin(Request::CreateItem { spec: item, value: Clear::new("a2V5") });
+    world.admin(Request::put(Object::Item { spec: item, value: Clear::new("a2V5") }));
     let (name, directory) = ("site".into(), "https://ca.site.example/dir".into());
     let (key_id, key) = (Some("1".into()), Some("eab".into()));
     let site = AcmeSpec { name, directory, key_id, key, ..AcmeSpec::default() };

@@ -37,7 +37,7 @@ fn grant(allow: &[DeployVerb]) -> DeployTokenSpec {
 fn token_of(world: &mut World, spec: DeployTokenSpec, ttl: Duration) -> Identity {
     let digest = TokenDigest([7; 32]);
     let name = spec.name.clone();
-    match world.admin(Request::CreateDeployToken { spec: Box::new(spec), ttl, digest }) {
+    match world.admin(Request::put(Object::DeployToken { spec: Box::new(spec), ttl, digest })) {
         Response::Changed { answer: Answer::DeployToken { id, .. }, .. } => {
             Identity::Deployer { id, name, job: None }
         }
@@ -178,26 +178,26 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
         ),
         (Request::RevokeToken(model::id::TokenId(1)), Some("join tokens")),
         (
-            Request::CreateDeployToken {
+            Request::put(Object::DeployToken {
                 spec: Box::new(grant(&DeployVerb::ALL)),
                 ttl: TTL,
                 digest: TokenDigest([1; 32]),
-            },
+            }),
             Some("deploy tokens"),
         ),
-        (Request::RemoveDeployToken("ci".into()), Some("deploy tokens")),
+        (Request::delete(ObjectKind::DeployToken, "ci"), Some("deploy tokens")),
         (
-            Request::CreateUser(model::access::UserSpec {
+            Request::put(Object::User(model::access::UserSpec {
                 name: "me".into(),
                 roles: vec![model::access::UserRole::Admin],
                 life: TTL,
-            }),
+            })),
             Some("users"),
         ),
         (Request::UpdateUser { user: "ann".into(), change: Default::default() }, Some("users")),
-        (Request::RemoveUser("ann".into()), Some("users")),
+        (Request::delete(ObjectKind::User, "ann"), Some("users")),
         (Request::CertifyUser { user: "ann".into(), csr: CSR.into() }, Some("users")),
-        (Request::ListUsers, Some("users")),
+        (Request::List(ObjectKind::User), Some("users")),
         (Request::put(Object::Policy(Box::default())), Some("policies")),
         (Request::delete(ObjectKind::Policy, "images"), Some("policies")),
         (Request::List(ObjectKind::Policy), Some("policies")),
@@ -210,17 +210,17 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
         (Request::ReplaceMember { address: "m:1".into(), csr: CSR.into() }, Some("managers")),
         (Request::UpdateMember { address: "m:1".into(), version: "9".into() }, Some("managers")),
         (
-            Request::CreateNetwork(model::traffic::network::NetworkSpec {
+            Request::put(Object::Network(model::traffic::network::NetworkSpec {
                 name: "n".into(),
                 ..Default::default()
-            }),
+            })),
             Some("networks"),
         ),
-        (Request::RemoveNetwork("shop".into()), Some("networks")),
+        (Request::delete(ObjectKind::Network, "shop"), Some("networks")),
         (Request::put(Object::Freeze(freeze)), Some("freezes")),
         (Request::delete(ObjectKind::Freeze, "beam"), Some("freezes")),
-        (Request::SetCron(cron.into()), Some("crons")),
-        (Request::RemoveCron("sync".into()), Some("crons")),
+        (Request::put(Object::Cron(cron.into())), Some("crons")),
+        (Request::delete(ObjectKind::Cron, "sync"), Some("crons")),
         (Request::SuspendCron { name: "sync".into(), suspended: true }, Some("crons")),
         (Request::RunCron("sync".into()), Some("crons")),
         (Request::put(Object::Registry(Box::new(registry))), Some("registries")),
@@ -231,22 +231,22 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
             Request::ListTasks(TaskFilter { service: Some("web".into()), ..TaskFilter::default() }),
             Some("list tasks"),
         ),
-        (Request::ListNetworks, Some("networks")),
+        (Request::List(ObjectKind::Network), Some("networks")),
         (Request::GetNetwork("shop".into()), Some("networks")),
         (Request::List(ObjectKind::Freeze), Some("freezes")),
-        (Request::ListCrons, Some("crons")),
+        (Request::List(ObjectKind::Cron), Some("crons")),
         (Request::List(ObjectKind::Registry), Some("registries")),
         (
-            Request::SetLoginMethod { spec: Box::new(crate::logins::method()), password: None },
+            Request::put(Object::LoginMethod { spec: Box::new(crate::logins::method()), password: None }),
             Some("login methods"),
         ),
-        (Request::ListLoginMethods, Some("login methods")),
+        (Request::List(ObjectKind::LoginMethod), Some("login methods")),
         (Request::GetEndpoints("web".into()), Some("endpoints")),
         (Request::ListNodes, Some("nodes")),
         (Request::GetNode("n".into()), Some("nodes")),
         (Request::ListMembers, Some("managers")),
         (Request::ListTokens, Some("join tokens")),
-        (Request::ListDeployTokens, Some("deploy tokens")),
+        (Request::List(ObjectKind::DeployToken), Some("deploy tokens")),
         (Request::put(Object::Issuer(Box::new(issuer))), Some("issuers")),
         (Request::delete(ObjectKind::Issuer, "gitlab"), Some("issuers")),
         (Request::put(Object::DeployBinding(Box::new(binding))), Some("deploy bindings")),
@@ -391,7 +391,7 @@ fn streams_of_a_token_that_is_removed_or_expires_end_within_a_second() {
     world.until("they began", begun);
     assert!(open.iter().chain(&short).all(|handle| end(&world, *handle).is_none()));
 
-    world.admin(Request::RemoveDeployToken("ci".into()));
+    world.admin(Request::delete(ObjectKind::DeployToken, "ci"));
     world.run_for(Duration::from_millis(1));
     for handle in &open {
         assert_eq!(end(&world, *handle), Some(ErrorCode::Unauthenticated));
@@ -428,7 +428,7 @@ fn change_that_is_on_its_way_when_its_token_is_removed_is_not_applied() {
     let mut world = with_services(World::new(56));
     let bearer = token(&mut world, TTL);
     // Both wait for one write: the removal is applied first.
-    let remove = world.ask(ONE, admin(), Some(1), Request::RemoveDeployToken("ci".into()));
+    let remove = world.ask(ONE, admin(), Some(1), Request::delete(ObjectKind::DeployToken, "ci"));
     let late = world.ask(ONE, bearer, Some(2), deploy("web", &digest('a'), ReleaseNote::default()));
     world.until("both are answered", |world| world.answer(remove).is_some() && world.answer(late).is_some());
     assert!(world.answer(remove).expect("answered").is_ok());

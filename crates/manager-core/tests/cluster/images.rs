@@ -268,7 +268,7 @@ fn with_password() -> World {
     let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
     let (kind, name) = (ItemKind::Secret, "password".to_owned());
     let spec = ItemSpec { kind, name: name.clone(), labels: [].into(), template: false };
-    world.admin(Request::CreateItem { spec, value: Clear::new("one") });
+    world.admin(Request::put(Object::Item { spec, value: Clear::new("one") }));
     create(&mut world, TAG);
     let mount = FileMount { name: name.clone(), ..FileMount::default() };
     update(&mut world, |spec| spec.template.container.secrets.push(mount));
@@ -360,9 +360,9 @@ fn without_its_registry_a_tag_means_what_it_meant_last() {
     (job.job, job.template.container.image) = (Some(JobPolicy::default()), TAG.into());
     job.template.restart = RestartPolicy::retries(0);
     let (name, schedule, overlap) = ("dump".into(), "* * * * *".into(), Overlap::Allow);
-    world.admin(Request::SetCron(
+    world.admin(Request::put(Object::Cron(
         CronSpec { name, schedule, overlap, job: job.into(), ..CronSpec::default() }.into(),
-    ));
+    )));
     let pins = |world: &World| {
         let jobs = world.store(ONE).services().filter(|service| service.job.is_some());
         jobs.map(|job| job.pins.get(&job.template).cloned()).collect::<Vec<_>>()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use manager_core::Knobs;
 use model::{
-    cluster::sealed::Clear,
+    cluster::{Object, ObjectKind, sealed::Clear},
     request::{ErrorCode, Request},
     service::{
         RestartPolicy, ServiceSpec,
@@ -29,7 +29,9 @@ pub fn job(name: &str) -> ServiceSpec {
 pub fn cron(schedule: &str, zone: &str) -> Request {
     let (schedule, zone) = (schedule.to_owned(), zone.to_owned());
     let job = job("any").into();
-    Request::SetCron(CronSpec { name: "sync".into(), schedule, zone, job, ..CronSpec::default() }.into())
+    Request::put(Object::Cron(
+        CronSpec { name: "sync".into(), schedule, zone, job, ..CronSpec::default() }.into(),
+    ))
 }
 
 #[test]
@@ -145,12 +147,14 @@ fn a_config_that_would_break_a_crons_next_run_is_refused() {
     for (kind, name) in [(ItemKind::Secret, "key"), (ItemKind::Config, "conf")] {
         let spec =
             ItemSpec { kind, name: name.into(), labels: [].into(), template: kind == ItemKind::Config };
-        world.admin(Request::CreateItem { spec, value: Clear::new("plain") });
+        world.admin(Request::put(Object::Item { spec, value: Clear::new("plain") }));
     }
     let mut job = job("any");
     job.template.container.configs = vec![FileMount { name: "conf".into(), ..FileMount::default() }];
     let (name, schedule) = ("dump".into(), "0 3 * * *".into());
-    world.admin(Request::SetCron(CronSpec { name, schedule, job: job.into(), ..CronSpec::default() }.into()));
+    world.admin(Request::put(Object::Cron(
+        CronSpec { name, schedule, job: job.into(), ..CronSpec::default() }.into(),
+    )));
     let update = Request::UpdateItem {
         kind: ItemKind::Config,
         name: "conf".into(),
@@ -263,7 +267,9 @@ fn runs_that_may_overlap_do_not_write_to_one_volume() {
         job.template.container.mounts =
             vec![Mount { source, target, read_only: false, cache: false, shared }];
         let (name, schedule) = ("index".into(), "0 3 * * *".into());
-        Request::SetCron(CronSpec { name, schedule, overlap, job: job.into(), ..CronSpec::default() }.into())
+        Request::put(Object::Cron(
+            CronSpec { name, schedule, overlap, job: job.into(), ..CronSpec::default() }.into(),
+        ))
     };
     world.admin(declared(Overlap::Forbid, false));
     for overlap in [Overlap::Allow, Overlap::Replace] {
@@ -278,7 +284,7 @@ fn a_cron_that_is_removed_and_set_again_starts_no_run_beside_its_old_one() {
     let mut world = World::new(28);
     world.admin(cron("1 1 1 1 *", "UTC"));
     world.admin(Request::RunCron("sync".into()));
-    world.admin(Request::RemoveCron("sync".into()));
+    world.admin(Request::delete(ObjectKind::Cron, "sync"));
     world.admin(cron("* * * * *", "UTC"));
     let refused = world.insist(admin(), Request::RunCron("sync".into())).expect_err("it goes on");
     assert_eq!(refused.code, ErrorCode::Conflict);

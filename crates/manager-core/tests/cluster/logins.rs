@@ -5,6 +5,7 @@ use std::time::Duration;
 use manager_core::{Event, LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 use model::{
     access::{UserChange, identity::Identity},
+    cluster::{Object, ObjectKind},
     login::{Directory, LogInRequest, LoginMethodSpec, Password, People, Proof, Provider, Search},
     request::{ErrorCode, Request, Response},
 };
@@ -55,7 +56,7 @@ pub fn directory(question: &LoginQuestion) -> LoginAnswer {
 fn world() -> World {
     let mut world = World::new(1);
     world.directory = Some(directory);
-    world.admin(Request::SetLoginMethod { spec: Box::new(method()), password: None });
+    world.admin(Request::put(Object::LoginMethod { spec: Box::new(method()), password: None }));
     world
 }
 
@@ -180,7 +181,7 @@ fn a_certificate_of_a_login_is_not_renewed_and_ends_with_its_method() {
     let certify = Request::CertifyUser { user: "ldap:ann".into(), csr: CSR.into() };
     assert!(world.insist(admin(), certify).is_err());
     world.insist(ann.clone(), Request::ListServices).expect("known");
-    world.admin(Request::RemoveLoginMethod("ldap".into()));
+    world.admin(Request::delete(ObjectKind::LoginMethod, "ldap"));
     let gone = world.insist(ann, Request::ListServices).map_err(|error| error.code);
     assert_eq!(gone.err(), Some(ErrorCode::Unauthenticated));
 }
@@ -217,8 +218,10 @@ fn only_admins_read_why_a_directory_could_not_judge() {
     log_in(&mut world, "down", "nwod").expect_err("it is down");
     let ann = world.store(ONE).resolve_user("ldap:ann").expect("known");
     let ann = Identity::User { id: ann.id, name: ann.spec.name.clone() };
-    let is_told =
-        |who| format!("{:?}", world.insist(who, Request::ListLoginMethods).unwrap()).contains("is down");
+    let is_told = |who| {
+        format!("{:?}", world.insist(who, Request::List(ObjectKind::LoginMethod)).unwrap())
+            .contains("is down")
+    };
     assert_eq!([admin(), ann].map(is_told), [true, false]);
 }
 

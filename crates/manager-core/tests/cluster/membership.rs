@@ -277,6 +277,7 @@ fn a_member_whose_state_differs_from_the_majoritys_halts() {
         actor: admin(),
         command: Command::SetSettings(settings),
         origin: Default::default(),
+        is_admitted: false,
     };
     state.apply(state.applied() + 1, &entry);
     snapshot.bytes = proto::codec::encode(&state);

@@ -48,7 +48,7 @@ fn world(seed: u64) -> (World, [Identity; 2]) {
 fn user(world: &mut World, name: &str, role: &str) -> Identity {
     let roles: Vec<UserRole> = vec![role.parse().expect("a role")];
     let life = Duration::from_secs(3600);
-    world.admin(Request::CreateUser(UserSpec { name: name.into(), roles, life }));
+    world.admin(Request::put(Object::User(UserSpec { name: name.into(), roles, life })));
     world.store(ONE).resolve_user(name).expect("created").identity()
 }
 
@@ -63,7 +63,7 @@ fn set_cron(name: &str, app: &str) -> Request {
     job.job = Some(JobPolicy::default());
     job.template.restart.condition = RestartCondition::None;
     let (name, schedule) = (name.into(), "1 1 1 1 *".into());
-    Request::SetCron(CronSpec { name, schedule, job: job.into(), ..Default::default() }.into())
+    Request::put(Object::Cron(CronSpec { name, schedule, job: job.into(), ..Default::default() }.into()))
 }
 
 /// Lets the services and crons whose names fit be so many.
@@ -227,12 +227,12 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
     let (mut world, [ann, mal]) = world(99);
     for (name, default) in [("front", true), ("back", false)] {
         let labels = [("app".to_owned(), "mx".to_owned())].into();
-        world.admin(Request::CreateNetwork(NetworkSpec {
+        world.admin(Request::put(Object::Network(NetworkSpec {
             name: name.into(),
             labels,
             default,
             ..Default::default()
-        }));
+        })));
     }
     world.admin(Request::put(Object::Share(ShareSpec {
         name: "network/front".into(),
@@ -272,7 +272,11 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
 fn a_guest_keeps_what_it_had_when_a_share_ends_and_gains_nothing() {
     let (mut world, [ann, mal]) = world(97);
     let labels = [("app".to_owned(), "mx".to_owned())].into();
-    world.admin(Request::CreateNetwork(NetworkSpec { name: "front".into(), labels, ..Default::default() }));
+    world.admin(Request::put(Object::Network(NetworkSpec {
+        name: "front".into(),
+        labels,
+        ..Default::default()
+    })));
     world.insist(ann, Request::CreateService(with_volume("db", "mx").into())).expect("its own");
     let mut guest = with_volume("guest", "mal");
     guest.template.container.mounts[0].read_only = true;
@@ -421,10 +425,10 @@ fn a_run_stays_in_the_quota_when_its_cron_shrinks() {
         quota,
         ..PolicySpec::default()
     }))));
-    let Request::SetCron(small) = set_cron("sync", "mx") else { panic!("a cron") };
+    let Request::Put { object: Object::Cron(small), .. } = set_cron("sync", "mx") else { panic!("a cron") };
     let job = ServiceSpec { mode: Mode::Replicated(4), ..(*small.job).clone() }.into();
-    let large = Request::SetCron(CronSpec { job, ..(*small).clone() }.into());
-    for request in [large, Request::RunCron("sync".into()), Request::SetCron(small)] {
+    let large = Request::put(Object::Cron(CronSpec { job, ..(*small).clone() }.into()));
+    for request in [large, Request::RunCron("sync".into()), Request::put(Object::Cron(small))] {
         world.insist(ann.clone(), request).expect("within the quota");
     }
     let refusal =
@@ -438,7 +442,7 @@ fn a_run_stays_in_the_quota_and_the_team_of_its_cron_when_that_is_removed() {
     allow(&mut world, "sync", 1);
     let bob = user(&mut world, "bob", "team:sync");
     for request in
-        [set_cron("sync", "mx"), Request::RunCron("sync".into()), Request::RemoveCron("sync".into())]
+        [set_cron("sync", "mx"), Request::RunCron("sync".into()), Request::delete(ObjectKind::Cron, "sync")]
     {
         world.admin(request);
     }
@@ -480,7 +484,7 @@ fn a_name_with_a_grant_stays_its_teams_until_the_grant_ends() {
     let create = |name, app| Request::CreateService(of_team(name, app).into());
     let remove = || Request::RemoveService("backup".into());
     for request in
-        [create("backup", "mx"), set_cron("sync", "mx"), remove(), Request::RemoveCron("sync".into())]
+        [create("backup", "mx"), set_cron("sync", "mx"), remove(), Request::delete(ObjectKind::Cron, "sync")]
     {
         world.insist(ann.clone(), request).expect("hers");
     }
@@ -520,7 +524,12 @@ fn a_default_network_takes_a_label_of_the_team_that_makes_it() {
     let (mut world, [ann, _]) = world(96);
     let network = |name: &str, key: &str, value: &str| {
         let labels = [(key.to_owned(), value.to_owned())].into();
-        Request::CreateNetwork(NetworkSpec { name: name.into(), labels, internal: false, default: true })
+        Request::put(Object::Network(NetworkSpec {
+            name: name.into(),
+            labels,
+            internal: false,
+            default: true,
+        }))
     };
     let bob = user(&mut world, "bob", "team:shop");
     let refusal = world.insist(bob, network("shop", "env", "prod")).expect_err("not its label");
@@ -532,11 +541,11 @@ fn a_default_network_takes_a_label_of_the_team_that_makes_it() {
 fn a_network_without_labels_belongs_to_the_cron_in_it_before_and_during_its_runs() {
     let (mut world, [ann, mal]) = world(100);
     let network = NetworkSpec { name: "back".into(), labels: [].into(), internal: false, default: false };
-    world.admin(Request::CreateNetwork(network));
-    let Request::SetCron(cron) = set_cron("sync", "mx") else { panic!("a cron") };
+    world.admin(Request::put(Object::Network(network)));
+    let Request::Put { object: Object::Cron(cron), .. } = set_cron("sync", "mx") else { panic!("a cron") };
     let mut job = (*cron.job).clone();
     job.template.container.networks = vec!["back".into()];
-    let set = Request::SetCron(CronSpec { job: job.into(), ..(*cron).clone() }.into());
+    let set = Request::put(Object::Cron(CronSpec { job: job.into(), ..(*cron).clone() }.into()));
     world.insist(ann, set).expect("nobody has it");
     let mut guest = of_team("guest", "mal");
     guest.template.container.networks = vec!["back".into()];
@@ -594,7 +603,7 @@ fn secrets_that_the_cluster_itself_uses_are_no_teams() {
     let create = |name: &str| {
         let labels = [("app".to_owned(), "mx".to_owned())].into();
         let spec = ItemSpec { kind: ItemKind::Secret, name: name.into(), labels, template: false };
-        Request::CreateItem { spec, value: Clear::new("RESTIC_PASSWORD=x") }
+        Request::put(Object::Item { spec, value: Clear::new("RESTIC_PASSWORD=x") })
     };
     world.admin(create("backup"));
     let settings = world.store(ONE).cluster().expect("founded").settings.clone();
@@ -663,7 +672,7 @@ fn where_alerts_go_is_for_admins_only() {
     let labels = [("app".to_owned(), "mx".to_owned())].into();
     let (kind, name, value) = (ItemKind::Secret, "hook".to_owned(), Clear::new("https://chat.example/x"));
     let spec = ItemSpec { kind, name: name.clone(), labels, template: false };
-    let create = Request::CreateItem { spec, value: value.clone() };
+    let create = Request::put(Object::Item { spec, value: value.clone() });
     for request in [create, Request::UpdateItem { kind, name, value, same: true, except: Vec::new() }] {
         for who in [&ann, &operator] {
             let refusal = world.insist(who.clone(), request.clone()).expect_err("refused");
@@ -694,8 +703,8 @@ fn nothing_of_a_team_outlives_what_it_names() {
     let labels = of_team("", "mal").labels;
     let spec =
         ItemSpec { kind: ItemKind::Secret, name: "db".into(), labels: labels.clone(), template: false };
-    world.insist(mal.clone(), Request::CreateItem { spec, value: Clear::new("x") }).expect("its own");
-    let remove = Request::RemoveItem { kind: ItemKind::Secret, name: "db".into() };
+    world.insist(mal.clone(), Request::put(Object::Item { spec, value: Clear::new("x") })).expect("its own");
+    let remove = Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: "db".into() };
     assert!(!is_accepted_behind(&mut world, (mal.clone(), remove), (mal.clone(), share("secret/db"))));
 
     world.insist(mal.clone(), Request::CreateService(of_team("portal", "mal").into())).expect("its own");
@@ -704,7 +713,7 @@ fn nothing_of_a_team_outlives_what_it_names() {
     let refused = world.insist(mal.clone(), share("service/portal")).expect_err("it goes");
     assert!(refused.message.as_str().contains("is being removed"), "{refused}");
 
-    let Request::SetCron(cron) = set_cron("once", "mal") else { panic!("a cron") };
+    let Request::Put { object: Object::Cron(cron), .. } = set_cron("once", "mal") else { panic!("a cron") };
     let job = ServiceSpec { name: "once".into(), ..(*cron.job).clone() };
     world.insist(mal.clone(), Request::CreateService(job.into())).expect("its own");
     assert_eq!(
@@ -713,15 +722,15 @@ fn nothing_of_a_team_outlives_what_it_names() {
     );
 
     let network = NetworkSpec { name: "back".into(), labels, internal: false, default: false };
-    world.insist(mal.clone(), Request::CreateNetwork(network)).expect("its own");
-    let Request::SetCron(cron) = set_cron("sync", "mal") else { panic!("a cron") };
+    world.insist(mal.clone(), Request::put(Object::Network(network))).expect("its own");
+    let Request::Put { object: Object::Cron(cron), .. } = set_cron("sync", "mal") else { panic!("a cron") };
     let mut job = (*cron.job).clone();
     job.template.container.networks = vec!["back".into()];
-    let set = Request::SetCron(CronSpec { job: job.into(), ..(*cron).clone() }.into());
+    let set = Request::put(Object::Cron(CronSpec { job: job.into(), ..(*cron).clone() }.into()));
     assert!(!is_accepted_behind(
         &mut world,
         (mal.clone(), set),
-        (mal, Request::RemoveNetwork("back".into()))
+        (mal, Request::delete(ObjectKind::Network, "back"))
     ));
 }
 
@@ -774,7 +783,7 @@ fn the_hook_of_a_team_that_has_nobody_left_reaches_no_namesake() {
     user(&mut world, "ann", "team:app=mx");
     world.admin(Request::RemoveService("db".into()));
     world.until("it is gone", |world| world.store(ONE).services().count() == 0);
-    world.admin(Request::RemoveUser("ann".into()));
+    world.admin(Request::delete(ObjectKind::User, "ann"));
 
     user(&mut world, "mal", "team:app=mal");
     world.admin(Request::CreateService(with_volume("db", "mal").into()));

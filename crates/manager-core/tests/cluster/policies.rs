@@ -112,7 +112,7 @@ fn old(name: &str) -> ServiceSpec {
 fn what_a_declaration_names_of_its_nodes_is_asked_when_it_is_new_and_never_of_the_log() {
     let mut world = World::new(64);
     let roles = vec![UserRole::Operator];
-    world.admin(Request::CreateUser(UserSpec { name: "ann".into(), roles, life: DEFAULT_LIFE }));
+    world.admin(Request::put(Object::User(UserSpec { name: "ann".into(), roles, life: DEFAULT_LIFE })));
     let ann = world.store(ONE).users()[0].identity();
     let refusal = world.insist(ann, Request::CreateService(old("web").into())).expect_err("refused");
     let text = told(&refusal);
@@ -129,7 +129,7 @@ fn what_a_declaration_names_of_its_nodes_is_asked_when_it_is_new_and_never_of_th
     let create = Command::CreateService { id: ServiceId(7), spec: old("web").into() };
     let mut store = world.store(ONE).clone();
     let (at, origin) = (store.time(), Origin::default());
-    let entry = Entry { at, actor: admin(), request: None, command: create, origin };
+    let entry = Entry { at, actor: admin(), request: None, command: create, origin, is_admitted: false };
     store.apply(store.applied() + 1, &entry).outcome.expect("applied");
     let found = store.out_of_policy(&[], false);
     let rules: Vec<&str> = found[0].1.breaches.iter().map(|breach| breach.rule.as_str()).collect();

@@ -89,7 +89,7 @@ fn a_cron_has_its_port_on_the_nodes_and_a_job_until_it_has_ended() {
     };
     let cron = |published: u16| {
         let (name, schedule, job) = ("sync".into(), "1 1 1 1 *".into(), job("", published).into());
-        Request::SetCron(CronSpec { name, schedule, job, ..CronSpec::default() }.into())
+        Request::put(Object::Cron(CronSpec { name, schedule, job, ..CronSpec::default() }.into()))
     };
     let api = |published: u16| Request::CreateService(publishing("api", published).into());
     world.admin(Request::CreateService(publishing("web", 9100).into()));
@@ -273,7 +273,7 @@ fn what_was_declared_before_goes_on_gets_images_and_is_listed() {
     let mut store = world.store(ONE).clone();
     let command = Command::CreateService { id: ServiceId(7), spec: publishing("mail", 25).into() };
     let (at, origin) = (store.time(), Origin::default());
-    let entry = Entry { at, actor: admin(), request: None, command, origin };
+    let entry = Entry { at, actor: admin(), request: None, command, origin, is_admitted: false };
     store.apply(store.applied() + 1, &entry).outcome.expect("applied");
     let found = store.out_of_policy(&[], false);
     assert_eq!(

@@ -100,13 +100,13 @@ fn world() -> (World, Identity) {
     let owner = users::create(&mut world, "ann", &["team:app=shop"]);
     for kind in [ItemKind::Config, ItemKind::Secret] {
         let spec = ItemSpec { kind, name: "conf".into(), labels: labels(), template: false };
-        world.admin(Request::CreateItem { spec, value: Clear::new(PASSWORD) });
+        world.admin(Request::put(Object::Item { spec, value: Clear::new(PASSWORD) }));
     }
-    world.admin(Request::CreateNetwork(NetworkSpec {
+    world.admin(Request::put(Object::Network(NetworkSpec {
         name: "back".into(),
         labels: labels(),
         ..NetworkSpec::default()
-    }));
+    })));
     let created = world.insist(admin(), Request::CreateService(service().into()));
     created.unwrap_or_else(|error| panic!("{}", told(&error)));
     let mut job = ServiceSpec { job: Some(JobPolicy::default()), ..job() };
@@ -117,7 +117,7 @@ fn world() -> (World, Identity) {
         job: job.into(),
         ..CronSpec::default()
     };
-    world.admin(Request::SetCron(cron.into()));
+    world.admin(Request::put(Object::Cron(cron.into())));
     world.until("the task runs", |world| world.agents[&node].running() == 1);
 
     let plan =
@@ -152,12 +152,12 @@ fn reads() -> Vec<Request> {
         Request::GetEndpoints("shop".into()),
         Request::ListTasks(TaskFilter { all: true, ..TaskFilter::default() }),
         Request::ListNodes,
-        Request::ListCrons,
-        Request::ListNetworks,
+        Request::List(ObjectKind::Cron),
+        Request::List(ObjectKind::Network),
         Request::GetNetwork("back".into()),
         Request::List(ObjectKind::Volume),
-        Request::ListItems(ItemKind::Secret),
-        Request::ListItems(ItemKind::Config),
+        Request::List(ObjectKind::Item(ItemKind::Secret)),
+        Request::List(ObjectKind::Item(ItemKind::Config)),
         get_config(),
         Request::GetStatus,
         Request::Explain("shop".into()),

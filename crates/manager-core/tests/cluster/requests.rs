@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 use manager_core::{Event, Knobs, SpaceState};
 use model::{
     access::identity::{Identity, JoinRole, Role},
-    cluster::ClusterSettings,
+    cluster::{ClusterSettings, Object, ObjectKind},
     command::Answer,
     node::Availability,
     request::{Consistency, ErrorCode, NodeChange, Request, Response},
@@ -298,7 +298,7 @@ fn what_reads_many_tasks_is_answered_outside_the_loop() {
     let missing = world.insist(admin(), Request::GetService("other".into())).expect_err("there is none");
     assert_eq!(missing.code, ErrorCode::NotFound);
     assert_eq!(world.listed, 2);
-    world.admin(Request::ListNetworks);
+    world.admin(Request::List(ObjectKind::Network));
     world.admin(Request::CheckPolicies { with: None, ownership: true });
     assert_eq!(world.listed, 4);
 }
@@ -373,7 +373,7 @@ fn many_changes_share_one_write() {
 #[test]
 fn network_of_a_cron_is_not_removed() {
     let mut world = World::new(8);
-    world.admin(Request::CreateNetwork(NetworkSpec { name: "shop".into(), ..NetworkSpec::default() }));
+    world.admin(Request::put(Object::Network(NetworkSpec { name: "shop".into(), ..NetworkSpec::default() })));
     let mut job = ServiceSpec { job: Some(JobPolicy::default()), ..ServiceSpec::default() };
     job.template.restart.condition = RestartCondition::None;
     job.template.container.image = "job:1".into();
@@ -384,16 +384,18 @@ fn network_of_a_cron_is_not_removed() {
         job: job.into(),
         ..CronSpec::default()
     };
-    world.admin(Request::SetCron(cron.into()));
-    let refusal = world.insist(admin(), Request::RemoveNetwork("shop".into())).expect_err("it is used");
+    world.admin(Request::put(Object::Cron(cron.into())));
+    let refusal =
+        world.insist(admin(), Request::delete(ObjectKind::Network, "shop")).expect_err("it is used");
     assert!(refusal.message.as_str().contains("cron \"sync\""), "{refusal}");
 }
 
 #[test]
 fn new_networks_come_out_of_the_pool_and_the_others_keep_their_addresses() {
     let mut world = World::new(8);
-    let network =
-        |name: &str| Request::CreateNetwork(NetworkSpec { name: name.into(), ..NetworkSpec::default() });
+    let network = |name: &str| {
+        Request::put(Object::Network(NetworkSpec { name: name.into(), ..NetworkSpec::default() }))
+    };
     let pool = |second: u8, networks: u16| {
         let pool = AddressPool { base: Ipv4Addr::new(10, second, 0, 0), networks };
         Request::SetSettings(ClusterSettings { pool, ..ClusterSettings::default() })
@@ -430,7 +432,7 @@ fn new_services_that_name_no_network_are_in_their_teams() {
     };
     let network = |name: &str, labels: &[(&str, &str)], default: bool| {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        Request::CreateNetwork(NetworkSpec { name: name.into(), labels, default, internal: false })
+        Request::put(Object::Network(NetworkSpec { name: name.into(), labels, default, internal: false }))
     };
     world.admin(Request::CreateService(Arc::new(of_mx("before"))));
     world.admin(network("shop", &[("app", "mx")], false));

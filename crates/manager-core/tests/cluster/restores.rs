@@ -5,6 +5,7 @@ use std::time::Duration;
 use manager_core::Recovered;
 use model::{
     access::{UserRole, UserSpec, identity::Identity},
+    cluster::{Object, ObjectKind},
     id::{NodeId, TaskId},
     request::{ErrorCode, Request, Response, Waiting},
     status::ReasonCode,
@@ -92,7 +93,7 @@ fn restarts_and_an_absent_node_are_no_restore() {
     world.away.insert(node);
     world.hang_up(node);
     let user = create_user(&mut world, "bob", UserRole::Viewer);
-    world.admin(Request::RemoveUser(user_name(&user)));
+    world.admin(Request::delete(ObjectKind::User, user_name(&user)));
     world.create("late", 1);
     let leader = world.leader().expect("a leader");
     world.crash(leader);
@@ -123,7 +124,7 @@ fn user_and_node_that_were_removed_after_the_backup_stay_out() {
         let removed_node = world.join_node();
         let [kept, removed] = ["bea", "bob"].map(|name| create_user(&mut world, name, UserRole::Operator));
         let (backup, copy) = (make(&mut world), world.hosts[&ONE].disk.recovered());
-        world.admin(Request::RemoveUser(user_name(&removed)));
+        world.admin(Request::delete(ObjectKind::User, user_name(&removed)));
         if !is_copied_back {
             world.admin(Request::RemoveNode { node: removed_node.to_string(), force: true });
         }
@@ -241,7 +242,7 @@ fn restore_lines(world: &mut World) -> String {
 
 fn create_user(world: &mut World, name: &str, role: UserRole) -> Identity {
     let spec = UserSpec { name: name.into(), roles: vec![role], life: Duration::from_secs(86_400) };
-    world.admin(Request::CreateUser(spec));
+    world.admin(Request::put(Object::User(spec)));
     let user = world.store(world.leader().expect("a leader")).resolve_user(name).expect("created");
     Identity::User { id: user.id, name: name.into() }
 }

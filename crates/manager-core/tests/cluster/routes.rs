@@ -5,6 +5,7 @@ use std::time::Duration;
 use control::routes;
 use manager_core::Knobs;
 use model::{
+    cluster::Object,
     id::NodeId,
     node::NodeClass,
     request::{NodeChange, Request, Response},
@@ -131,7 +132,7 @@ fn a_node_sees_the_services_that_it_may_reach_and_no_others() {
     let class = NodeChange { class: Some(NodeClass::Workstation), ..NodeChange::default() };
     world.admin(Request::UpdateNode { node: nodes[2].to_string(), change: class });
     let network = NetworkSpec { name: "shop".into(), ..NetworkSpec::default() };
-    world.admin(Request::CreateNetwork(network));
+    world.admin(Request::put(Object::Network(network)));
     let on = |node: usize| {
         let constraint = format!("node.id=={}", nodes[node]).parse().expect("a constraint");
         move |spec: &mut ServiceSpec| {
@@ -157,7 +158,7 @@ fn a_node_sees_the_services_that_it_may_reach_and_no_others() {
 fn a_node_hears_which_network_a_name_means_before_it_hears_of_a_task_in_it() {
     let mut world = World::new(37);
     let first = world.join_node();
-    world.admin(Request::CreateNetwork(NetworkSpec { name: "shop".into(), ..NetworkSpec::default() }));
+    world.admin(Request::put(Object::Network(NetworkSpec { name: "shop".into(), ..NetworkSpec::default() })));
     create(&mut world, "web", 1, |spec| spec.template.container.networks = vec!["shop".into()]);
     // From then on no assignment waits for what the image's tag means.
     world.until("it runs", |world| world.agents[&first].running() == 1);
@@ -249,7 +250,10 @@ fn with_two_networks(seed: u64) -> (World, NodeId) {
     let mut world = World::new(seed);
     let node = world.join_node();
     for name in ["shared", "back"] {
-        world.admin(Request::CreateNetwork(NetworkSpec { name: name.into(), ..NetworkSpec::default() }));
+        world.admin(Request::put(Object::Network(NetworkSpec {
+            name: name.into(),
+            ..NetworkSpec::default()
+        })));
     }
     (world, node)
 }
@@ -301,7 +305,10 @@ fn a_service_that_leaves_a_network_keeps_its_alias_there_from_others() {
 fn no_rollback_undoes_what_was_done_to_aliases_without_a_release() {
     for release in [None, Some(TemplateVersion(1))] {
         let mut world = World::new(39);
-        world.admin(Request::CreateNetwork(NetworkSpec { name: "back".into(), ..NetworkSpec::default() }));
+        world.admin(Request::put(Object::Network(NetworkSpec {
+            name: "back".into(),
+            ..NetworkSpec::default()
+        })));
         create(&mut world, "db", 0, |spec| put_in(spec, "back", &["sql", "first"]));
         update_db(&mut world, |spec| put_in(spec, "back", &["sql", "main"]));
         update_db(&mut world, |spec| {

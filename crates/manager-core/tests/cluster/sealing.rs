@@ -7,7 +7,7 @@ use manager_core::RegistryRequest;
 use model::{
     access::identity::{Identity, JoinRole},
     cluster::{
-        Object,
+        Object, ObjectKind,
         sealed::{KeyId, Sealed},
     },
     id::NodeId,
@@ -39,7 +39,7 @@ fn declare(world: &mut World, password: &str) -> Response {
 }
 
 fn set_method(spec: LoginMethodSpec, password: &str) -> Request {
-    Request::SetLoginMethod { spec: Box::new(spec), password: Some(Password::new(password)) }
+    Request::put(Object::LoginMethod { spec: Box::new(spec), password: Some(Password::new(password)) })
 }
 
 /// A login method whose directory is searched by an account with this password.
@@ -164,7 +164,7 @@ fn the_same_account_again_changes_nothing_and_another_directory_gets_another_sea
     assert_eq!(search(&mut world), Some(Password::new(ACCOUNT)));
     declare_method(&mut world, "another");
     assert_eq!(search(&mut world), Some(Password::new("another")));
-    let shown = proto::codec::encode(&world.admin(Request::ListLoginMethods));
+    let shown = proto::codec::encode(&world.admin(Request::List(ObjectKind::LoginMethod)));
     let sealed = account(&world).bytes;
     assert!(finds(&shown, "cn=orch") && !finds(&shown, "another"), "nobody reads it back");
     assert!(!shown.windows(sealed.len()).any(|window| window == sealed), "nor what it is sealed as");

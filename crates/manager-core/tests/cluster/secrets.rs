@@ -34,7 +34,7 @@ fn item(kind: ItemKind, name: &str, template: bool) -> ItemSpec {
 
 fn create(world: &mut World, name: &str, value: &str) {
     let spec = item(ItemKind::Secret, name, false);
-    world.admin(Request::CreateItem { spec, value: Clear::new(value.as_bytes().to_vec()) });
+    world.admin(Request::put(Object::Item { spec, value: Clear::new(value.as_bytes().to_vec()) }));
 }
 
 fn update(world: &mut World, name: &str, value: &str) -> (u64, Vec<String>) {
@@ -154,7 +154,8 @@ fn a_new_version_rolls_who_mounts_it_and_a_way_back_brings_the_old_one() {
     let refused = world.insist(admin(), Request::RollbackService("web".into())).expect_err("nothing to undo");
     assert!(refused.message.has(ReasonCode::RollbackOnlySecret), "{refused}");
     assert_eq!(mounted(&world), [Some(2)]);
-    let refused = world.insist(admin(), Request::RemoveItem { kind: ItemKind::Secret, name: "db".into() });
+    let refused = world
+        .insist(admin(), Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: "db".into() });
     let refused = refused.expect_err("it is mounted");
     assert!(refused.message.as_str().contains("service \"web\" mounts it"), "{refused}");
 }
@@ -174,7 +175,7 @@ fn a_template_is_filled_in_for_the_task_and_needs_its_secrets_mounted() {
     create(&mut world, "db", VALUE);
     let text = "{{ service.name }}.{{ task.slot }}@{{ node.hostname }} {{ secret \"db\" }}";
     let config = item(ItemKind::Config, "app.conf", true);
-    world.admin(Request::CreateItem { spec: config, value: Clear::new(text) });
+    world.admin(Request::put(Object::Item { spec: config, value: Clear::new(text) }));
     let mut spec = mounting(&[]);
     spec.template.container.configs = vec![FileMount { name: "app.conf".into(), ..FileMount::default() }];
     let refused = declare(&mut world, spec.clone()).expect_err("it does not mount the secret");
@@ -194,7 +195,7 @@ fn a_replica_that_runs_does_not_lose_a_label_that_its_template_names() {
     let relabel = |change| Request::UpdateNode { node: node.to_string(), change };
     world.admin(relabel(NodeChange { set_labels: vec![("rack".into(), "b".into())], ..Default::default() }));
     let config = item(ItemKind::Config, "app.conf", true);
-    world.admin(Request::CreateItem { spec: config, value: Clear::new("{{ node.labels.rack }}") });
+    world.admin(Request::put(Object::Item { spec: config, value: Clear::new("{{ node.labels.rack }}") }));
     let mut spec = mounting(&[]);
     spec.template.container.configs = vec![FileMount { name: "app.conf".into(), ..FileMount::default() }];
     declare(&mut world, spec).expect("declared");
@@ -240,7 +241,7 @@ fn nobody_reads_a_secret_back_and_a_config_is_shown() {
     let mut world = World::new(76);
     create(&mut world, "db", VALUE);
     let spec = item(ItemKind::Config, "motd", false);
-    world.admin(Request::CreateItem { spec, value: Clear::new("hello") });
+    world.admin(Request::put(Object::Item { spec, value: Clear::new("hello") }));
     for (kind, name, value) in
         [(ItemKind::Secret, "db", None), (ItemKind::Config, "motd", Some(Clear::new("hello")))]
     {
@@ -456,7 +457,7 @@ fn a_way_back_does_not_lose_its_certificate() {
     let expected = world.store(ONE).resolve_service("web").expect("there").generation;
     // It waits for a node.
     world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.into() });
-    let remove = || Request::RemoveItem { kind: ItemKind::Secret, name: "old-tls".into() };
+    let remove = || Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: "old-tls".into() };
     let held = world.insist(admin(), remove()).expect_err("the managers may go back");
     assert!(held.message.has(ReasonCode::CertificateKeptForRollback), "{held}");
     world.admin(Request::ScaleServices(vec![("web".into(), 0)]));
@@ -488,10 +489,12 @@ fn a_certificate_is_there_and_whole_for_as_long_as_a_port_presents_it() {
         except: Vec::new(),
     };
     assert_eq!(world.insist(admin(), update).expect_err("refused").code, ErrorCode::Invalid);
-    let remove = || Request::RemoveItem { kind: ItemKind::Secret, name: "web-tls".into() };
+    let remove = || Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: "web-tls".into() };
     let held = world.insist(admin(), remove()).expect_err("it is presented");
     assert!(held.to_string().contains("certificate of a port of service \"web\""), "{held}");
-    let Response::Items(items) = world.admin(Request::ListItems(ItemKind::Secret)) else { panic!("secrets") };
+    let Response::Items(items) = world.admin(Request::List(ObjectKind::Item(ItemKind::Secret))) else {
+        panic!("secrets")
+    };
     assert_eq!(items[0].versions.last().expect("a version").mounted_by, ["web"]);
     world.admin(Request::RemoveService("web".into()));
     world.until("the service is gone", |world| world.store(ONE).service_by_name("web").is_none());

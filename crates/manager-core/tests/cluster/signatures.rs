@@ -379,7 +379,9 @@ fn cron_is_signed_when_it_is_declared_and_its_jobs_ask_nobody() {
     job.template.restart = RestartPolicy::retries(0);
     let cron = |job: ServiceSpec| {
         let (name, schedule, zone) = ("sync".into(), "0 0 1 1 *".into(), "UTC".into());
-        Request::SetCron(CronSpec { name, schedule, zone, job: job.into(), ..CronSpec::default() }.into())
+        Request::put(Object::Cron(
+            CronSpec { name, schedule, zone, job: job.into(), ..CronSpec::default() }.into(),
+        ))
     };
     world.insist(admin(), cron(job.clone())).expect("signed");
     let declared = world.store(ONE).cron_by_name("sync").expect("the cron").spec.job.clone();
@@ -421,7 +423,7 @@ fn a_pipeline_knows_its_signed_tag_again() {
     let spec =
         DeployTokenSpec { name: name.clone(), service: "web".into(), image: "reg.example/app".into(), allow };
     let (ttl, digest) = (Duration::from_secs(3_600), TokenDigest([7; 32]));
-    let made = world.admin(Request::CreateDeployToken { spec: Box::new(spec), ttl, digest });
+    let made = world.admin(Request::put(Object::DeployToken { spec: Box::new(spec), ttl, digest }));
     let Response::Changed { answer: Answer::DeployToken { id, .. }, .. } = made else { panic!("{made:?}") };
     let seen = world.insist(Identity::Deployer { id, name, job: None }, Request::GetService("web".into()));
     let Ok(Response::Service(view)) = seen else { panic!("{seen:?}") };

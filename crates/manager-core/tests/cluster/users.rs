@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{
     access::{UserChange, UserSpec, Verb, identity::Identity},
+    cluster::{Object, ObjectKind},
     command::Answer,
     id::{MemberId, UserId},
     node::session::{AgentMessage, TaskReport},
@@ -22,7 +23,7 @@ use crate::world::{CSR, ONE, World, admin, spec};
 pub fn create(world: &mut World, name: &str, roles: &[&str]) -> Identity {
     let roles = roles.iter().map(|role| role.parse().expect("a role")).collect();
     let spec = UserSpec { name: name.into(), roles, life: Duration::from_secs(3_600) };
-    match world.admin(Request::CreateUser(spec)) {
+    match world.admin(Request::put(Object::User(spec))) {
         Response::Changed { answer: Answer::User { id }, .. } => Identity::User { id, name: name.into() },
         other => panic!("{other:?}"),
     }
@@ -60,7 +61,7 @@ fn a_change_of_roles_holds_for_the_next_request_and_a_removal_for_good() {
         panic!("no verdict")
     };
     assert!(verdict.allowed, "{verdict:?}");
-    world.admin(Request::RemoveUser("ann".into()));
+    world.admin(Request::delete(ObjectKind::User, "ann"));
     for request in
         [scale("web", 3), Request::ListServices, Request::RenewCertificate { csr: CSR.into(), key: None }]
     {
@@ -127,7 +128,7 @@ fn a_watch_ends_with_the_user_and_goes_on_through_a_change_of_roles() {
     roles(&mut world, "ann", &["viewer"]);
     world.run_for(Duration::from_millis(200));
     assert_eq!((refusal(&world, here), refusal(&world, stale)), (None, None), "a viewer may watch");
-    world.admin(Request::RemoveUser("ann".into()));
+    world.admin(Request::delete(ObjectKind::User, "ann"));
     world.run_for(Duration::from_millis(200));
     let gone = Some(ErrorCode::Unauthenticated);
     assert_eq!((refusal(&world, here), refusal(&world, stale)), (gone, gone));
@@ -162,7 +163,7 @@ fn a_follower_reads_for_users_that_it_knows_and_leaves_all_others_to_the_leader(
     assert!(read(&mut world, &ann).expect("known").stale);
     let stranger = Identity::User { id: UserId(4), name: "eve".into() };
     assert_eq!(read(&mut world, &stranger).expect_err("unknown here").code, ErrorCode::NotLeader);
-    world.admin(Request::RemoveUser("ann".into()));
+    world.admin(Request::delete(ObjectKind::User, "ann"));
     world.until("the follower knows", |world| world.store(follower).users().is_empty());
     assert_eq!(read(&mut world, &ann).expect_err("removed").code, ErrorCode::NotLeader);
     assert_eq!(
@@ -204,7 +205,7 @@ fn what_a_removed_user_asked_before_the_lead_changed_does_not_happen_after_its_r
     };
     world.until("another leads", |world| !others(world).is_empty());
     let new = others(&world)[0];
-    let removal = world.ask(new, admin(), Some(8), Request::RemoveUser("ann".into()));
+    let removal = world.ask(new, admin(), Some(8), Request::delete(ObjectKind::User, "ann"));
     world.until("ann is removed", |world| world.answer(removal).is_some());
     world.cut.clear();
     world.until("all agree", |world| world.running().all(|(id, _)| world.store(id).users().is_empty()));
@@ -251,11 +252,11 @@ fn values_of_the_environment_are_shown_to_their_team_operators_and_admins_only()
         job: job.into(),
         ..CronSpec::default()
     };
-    world.admin(Request::SetCron(cron.into()));
+    world.admin(Request::put(Object::Cron(cron.into())));
     let reads = [
         Request::ListServices,
         Request::GetService("shop".into()),
-        Request::ListCrons,
+        Request::List(ObjectKind::Cron),
         Request::ListTasks(TaskFilter { all: true, ..TaskFilter::default() }),
         Request::GetStatus,
         Request::Explain("shop".into()),
@@ -361,7 +362,7 @@ fn another_admin_revokes_the_certificate_of_init_with_its_streams_and_renewals()
             ErrorCode::Unauthenticated
         );
     }
-    world.insist(user, Request::RemoveUser("admin".into())).expect("the last admin leaves");
+    world.insist(user, Request::delete(ObjectKind::User, "admin")).expect("the last admin leaves");
     let root = Identity::Operator { name: "root@local".into(), role: model::access::identity::Role::Admin };
-    world.insist(root, Request::ListUsers).expect("the local socket still works");
+    world.insist(root, Request::List(ObjectKind::User)).expect("the local socket still works");
 }

@@ -372,9 +372,9 @@ fn volume_is_not_moved_to_a_node_where_its_cron_could_not_run() {
     job.template.container.mounts[0].read_only = true;
     job.template.placement.constraints = vec![format!("node.id!={other}").parse().expect("a constraint")];
     let (name, schedule) = ("dump".into(), "1 1 1 1 *".into());
-    world.admin(Request::SetCron(
+    world.admin(Request::put(Object::Cron(
         model::service::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
-    ));
+    )));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("every run would fail");
     assert!(refused.message.as_str().starts_with("cron dump could not run on node"), "{refused:?}");
 }
@@ -519,7 +519,7 @@ fn new_value_of_a_secret_waits_for_the_move_that_has_stopped_its_service() {
     let (mut world, other) = world(327);
     let (kind, name) = (ItemKind::Secret, "password");
     let spec = ItemSpec { kind, name: name.into(), labels: [].into(), template: false };
-    world.admin(Request::CreateItem { spec, value: Clear::new("old") });
+    world.admin(Request::put(Object::Item { spec, value: Clear::new("old") }));
     let mount = FileMount { name: name.into(), ..FileMount::default() };
     world.admin(db(&world, |spec| spec.template.container.secrets.push(mount)));
     world.until("its release to be done", |world| !world.store(ONE).services().any(|it| it.is_rolling()));

@@ -33,7 +33,7 @@ pub fn world(seed: u64) -> World {
     world.join_node();
     let (kind, name) = (ItemKind::Secret, "snapshots".into());
     let secret = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
-    world.admin(Request::CreateItem { spec: secret, value: Clear::new("RESTIC_PASSWORD=x") });
+    world.admin(Request::put(Object::Item { spec: secret, value: Clear::new("RESTIC_PASSWORD=x") }));
     let settings = world.store(ONE).cluster().expect("founded").settings.clone();
     world.admin(Request::SetSettings(ClusterSettings { volume_repository: "snapshots".into(), ..settings }));
     let mut db = spec("db", 1);
@@ -562,7 +562,9 @@ fn hook_of_a_backup_does_not_run_in_a_cron_whose_policy_forbids_commands() {
     let mount = Mount { source, target: "/out".into(), read_only: false, cache: false, shared: false };
     job.template.container.mounts.push(mount);
     let (name, schedule) = ("sync".into(), "1 1 1 1 *".into());
-    world.admin(Request::SetCron(CronSpec { name, schedule, job: job.into(), ..CronSpec::default() }.into()));
+    world.admin(Request::put(Object::Cron(
+        CronSpec { name, schedule, job: job.into(), ..CronSpec::default() }.into(),
+    )));
     let mut policy = PolicySpec { name: "closed".into(), ..PolicySpec::default() };
     policy.services.names = vec!["sync".into()];
     policy.forbid.exec = true;

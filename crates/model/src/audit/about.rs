@@ -38,12 +38,8 @@ pub fn about(request: &Request) -> Option<About> {
         Request::RemoveMember(id) => About::new("remove", "manager", id),
         Request::ReplaceMember { address, .. } => About::new("replace", "manager", address),
         Request::UpdateMember { address, .. } => About::new("update", "manager", address),
-        Request::CreateNetwork(spec) => About::new("create", "network", &spec.name),
-        Request::RemoveNetwork(network) => About::new("remove", "network", network),
         Request::Put { object, .. } => About::new(object.verb(), object.kind().word(), object.name()),
         Request::Delete { kind, name } => About::new("remove", kind.word(), name),
-        Request::SetCron(spec) => About::new("set", "cron", &spec.name),
-        Request::RemoveCron(name) => About::new("remove", "cron", name),
         Request::SuspendCron { name, suspended } => {
             About::new(if *suspended { "suspend" } else { "resume" }, "cron", name)
         }
@@ -59,15 +55,9 @@ pub fn about(request: &Request) -> Option<About> {
         Request::RenewCertificate { .. } => About::new("renew", "certificate", ""),
         Request::RevokeInitCertificate => About::new("revoke", "certificate", "init"),
         Request::ChangeSession(change) => About::new(change.verb(), "session", "dashboard"),
-        Request::CreateUser(spec) => About::new("create", "user", &spec.name),
         Request::UpdateUser { user, .. } => About::new("update", "user", user),
-        Request::RemoveUser(user) => About::new("remove", "user", user),
         Request::CertifyUser { user, .. } => About::new("certify", "user", user),
-        Request::CreateDeployToken { spec, .. } => About::new("create", "deploy-token", &spec.name),
-        Request::RemoveDeployToken(name) => About::new("remove", "deploy-token", name),
-        Request::CreateItem { spec, .. } => About::new("create", &spec.kind.to_string(), &spec.name),
         Request::UpdateItem { kind, name, .. } => About::new("update", &kind.to_string(), name),
-        Request::RemoveItem { kind, name } => About::new("remove", &kind.to_string(), name),
         Request::Backup(_) => About::new("back up", "cluster", ""),
         Request::ConfirmRestore { .. } => About::new("confirm", "restore", ""),
         Request::RotateKey => About::new("rotate", "data-key", ""),
@@ -84,8 +74,6 @@ pub fn about(request: &Request) -> Option<About> {
             About::new(if *approve { "approve" } else { "deny" }, "manager", joiner)
         }
         Request::Reenrol(_) => About::new("re-enrol", "certificate", ""),
-        Request::SetLoginMethod { spec, .. } => About::new("set", "login-method", &spec.name),
-        Request::RemoveLoginMethod(name) => About::new("remove", "login-method", name),
         Request::LogIn(login) => {
             let user = match &login.proof {
                 Proof::Password { user, .. } => user.as_str(),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::table::Row;
 use crate::{access::identity::Identity, id::Generation, problems::Problems, time::ClusterTime};
 
 /// A declaration as the cluster keeps it.
@@ -23,6 +24,12 @@ impl<S> Declared<S> {
     /// The same with another form of its declaration.
     pub fn with<T>(&self, spec: T) -> Declared<T> {
         Declared { spec, generation: self.generation, by: self.by.clone(), set: self.set }
+    }
+}
+
+impl<S: Declaration + Clone> Row for Declared<S> {
+    fn name(&self) -> &str {
+        self.spec.name()
     }
 }
 

@@ -4,14 +4,18 @@
 pub mod alert;
 pub mod backup;
 pub mod declared;
+mod kinds;
 pub mod restore;
 pub mod sealed;
 pub mod silence;
+pub mod table;
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::kinds::{Object, ObjectKind, OfKind};
+use self::table::{Row, Table};
 use crate::{
     access::{
         User,
@@ -24,7 +28,7 @@ use crate::{
     },
     cluster::{
         alert::{Alert, Delivery},
-        declared::{Declaration, Unit, is_default},
+        declared::is_default,
         restore::PendingRestore,
         sealed::{DataKeys, KeyId, Sealed},
         silence::Silence,
@@ -33,7 +37,6 @@ use crate::{
     login::LoginMethod,
     node::{Patience, freeze::Freeze},
     policy::{Grants, Policy},
-    problems::Problems,
     registry::{DefaultRegistry, Registry},
     service::storage::FormerHome,
     time::ClusterTime,
@@ -201,157 +204,6 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-/// The list of the kinds of objects. It calls a macro with a row for each: its name, its declaration
-/// (in a `Box` if that is large), the word for one of them and that for several.
-#[macro_export]
-macro_rules! with_object_kinds {
-    ($then:ident) => {
-        $then! {
-            Freeze: node::freeze::FreezeSpec, "freeze", "freezes";
-            Policy: policy::PolicySpec in Box, "policy", "policies";
-            Issuer: access::issuer::IssuerSpec in Box, "issuer", "issuers";
-            DeployBinding: access::binding::BindingSpec in Box, "deploy-binding", "deploy-bindings";
-            Registry: registry::RegistrySpec in Box, "registry", "registries";
-            Volume: volume::VolumeSpec in Box, "volume", "volumes";
-            Share: access::share::ShareSpec, "share", "shares";
-            Alert: cluster::alert::AlertSpec in Box, "alert", "alerts";
-            AcmeAuthority: traffic::acme::AcmeSpec in Box, "acme-authority", "acme-authorities";
-            Silence: cluster::silence::SilenceSpec, "silence", "silences";
-        }
-    };
-}
-
-/// A declaration's type, in a `Box` or not.
-macro_rules! held {
-    ($spec:ty) => { $spec };
-    ($spec:ty, $holder:ident) => { $holder<$spec> };
-}
-
-macro_rules! define_kinds {
-    ($($kind:ident: $($spec:ident)::+ $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
-        /// The kinds of objects that have a name, are declared as a whole, listed and deleted. What
-        /// has a life of its own (services, nodes, managers) has requests of its own.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[serde(rename_all = "kebab-case")]
-        #[expect(missing_docs, reason = "each has a file of its name")]
-        pub enum ObjectKind {
-            $($kind,)*
-        }
-
-        /// A declaration of any of these kinds.
-        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(rename_all = "kebab-case")]
-        #[expect(missing_docs, reason = "as of ObjectKind")]
-        pub enum Object {
-            $($kind(held!(crate::$($spec)::+ $(, $holder)?)),)*
-        }
-
-        impl ObjectKind {
-            /// All.
-            pub const ALL: &[Self] = &[$(Self::$kind,)*];
-
-            const fn words(self) -> (&'static str, &'static str) {
-                match self {
-                    $(Self::$kind => ($one, $many),)*
-                }
-            }
-
-            /// A declaration that says nothing.
-            pub fn empty(self) -> Object {
-                match self {
-                    $(Self::$kind => Object::$kind(Default::default()),)*
-                }
-            }
-        }
-
-        impl Object {
-            fn declaration(&self) -> (ObjectKind, &dyn Declaration) {
-                match self {
-                    $(Self::$kind(spec) => (ObjectKind::$kind, spec as &crate::$($spec)::+),)*
-                }
-            }
-        }
-
-        $(impl OfKind for crate::$($spec)::+ {
-            const KIND: ObjectKind = ObjectKind::$kind;
-
-            fn to_object(&self) -> Object {
-                Object::$kind(self.clone().into())
-            }
-
-            fn of(object: &Object) -> Option<&Self> {
-                if let Object::$kind(spec) = object { Some(spec) } else { None }
-            }
-        })*
-    };
-}
-
-with_object_kinds!(define_kinds);
-
-/// The declaration of one kind of object.
-pub trait OfKind {
-    /// Of which.
-    const KIND: ObjectKind;
-    /// A copy, as one of any kind.
-    fn to_object(&self) -> Object;
-    /// `None`: it is of another kind.
-    fn of(object: &Object) -> Option<&Self>;
-}
-
-impl ObjectKind {
-    /// As the audit calls it, such as `deploy-binding`.
-    pub const fn word(self) -> &'static str {
-        self.words().0
-    }
-
-    /// Where they are in the HTTP API, such as `deploy-bindings`.
-    pub const fn path(self) -> &'static str {
-        self.words().1
-    }
-
-    /// Several of them in a sentence, such as `deploy bindings`.
-    pub fn plural(self) -> String {
-        self.path().replace('-', " ")
-    }
-
-    /// The fields of its declarations that people write with a unit, by their paths.
-    pub fn units(self) -> &'static [(&'static str, Unit)] {
-        self.empty().declaration().1.units()
-    }
-}
-
-/// In a sentence, such as `deploy binding`.
-impl fmt::Display for ObjectKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.word().replace('-', " "))
-    }
-}
-
-impl Object {
-    /// Which kind it is of.
-    pub fn kind(&self) -> ObjectKind {
-        self.declaration().0
-    }
-
-    /// Its name, unique among its kind.
-    pub fn name(&self) -> &str {
-        self.declaration().1.name()
-    }
-
-    /// What the audit calls declaring it.
-    pub fn verb(&self) -> &'static str {
-        self.declaration().1.verb()
-    }
-
-    pub(crate) fn has_generation(&self) -> bool {
-        self.declaration().1.has_generation()
-    }
-
-    pub(crate) fn check(&self, problems: &mut Problems) {
-        self.declaration().1.check(problems);
-    }
-}
-
 /// The cluster as it is kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
@@ -381,32 +233,32 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rehearsal: bool,
     /// Times in which nodes are left alone, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub freezes: Arc<Vec<Freeze>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub freezes: Table<Freeze>,
     /// Registries of images, by host.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub registries: Arc<Vec<Registry>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub registries: Table<Registry>,
     /// Users, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub users: Arc<Vec<User>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub users: Table<User>,
     /// The certificate of `orch-manager init` was revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub init_revoked: bool,
     /// Deploy tokens, by name, expired ones included.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub deploy_tokens: Arc<Vec<DeployToken>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub deploy_tokens: Table<DeployToken>,
     /// What services may ask for, by name. `None`: nobody ever declared any, and entries are applied as versions did that knew of none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub policies: Option<Arc<Vec<Policy>>>,
+    pub policies: Option<Table<Policy>>,
     /// What secrets and configs are sealed with.
     #[serde(default, skip_serializing_if = "DataKeys::is_empty")]
     pub keys: DataKeys,
     /// Issuers of ID tokens, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub issuers: Arc<Vec<Issuer>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub issuers: Table<Issuer>,
     /// Deploy bindings, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub bindings: Arc<Vec<Binding>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub bindings: Table<Binding>,
     /// ID tokens that were used, each until it ends, in the order of their use.
     #[serde(default, skip_serializing_if = "none_of")]
     pub sessions: Arc<Vec<Session>>,
@@ -414,8 +266,8 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "none_of")]
     pub dashboard_sessions: Arc<Vec<DashboardSession>>,
     /// How people log in, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub login_methods: Arc<Vec<LoginMethod>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub login_methods: Table<LoginMethod>,
     /// What was said of managers that join, the oldest first; a bounded number.
     #[serde(default, skip_serializing_if = "none_of")]
     pub judged: Arc<Vec<Judgement>>,
@@ -423,8 +275,8 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "none_of")]
     pub externals: Arc<Vec<External>>,
     /// Owners of named volumes, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub volumes: Arc<Vec<Volume>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub volumes: Table<Volume>,
     /// The [fingerprint](crate::volume::repository::RootSecret::fingerprint) of the root repository that has
     /// the nodes' key; empty: none has.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -433,23 +285,23 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volume_copies: Arc<crate::volume::copy::CopyStates>,
     /// What one team lets another name, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub shares: Arc<Vec<Share>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub shares: Table<Share>,
     /// Who is told what needs a person, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub alerts: Arc<Vec<Alert>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub alerts: Table<Alert>,
     /// What became of their messages, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub deliveries: Arc<Vec<Delivery>>,
     /// Who issues certificates of published ports, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub acme: Arc<Vec<Acme>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub acme: Table<Acme>,
     /// How far those have come, by secret.
     #[serde(default, skip_serializing_if = "none_of")]
     pub certificates: Arc<Vec<Certificate>>,
     /// What no alert tells of for a while, by name.
-    #[serde(default, skip_serializing_if = "none_of")]
-    pub silences: Arc<Vec<Silence>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub silences: Table<Silence>,
     /// Whose the removed services and crons were that a grant, deploy token or binding still names.
     #[serde(default, skip_serializing_if = "none_of")]
     pub former_owners: Arc<Vec<FormerOwner>>,
@@ -459,6 +311,44 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// The objects that were changed in the tables since the last call.
+    pub fn take_changes(&mut self) -> Vec<(ObjectKind, String)> {
+        let tables = [
+            (ObjectKind::Freeze, self.freezes.take_changes()),
+            (ObjectKind::Registry, self.registries.take_changes()),
+            (ObjectKind::User, self.users.take_changes()),
+            (ObjectKind::DeployToken, self.deploy_tokens.take_changes()),
+            (ObjectKind::Issuer, self.issuers.take_changes()),
+            (ObjectKind::DeployBinding, self.bindings.take_changes()),
+            (ObjectKind::LoginMethod, self.login_methods.take_changes()),
+            (ObjectKind::Volume, self.volumes.take_changes()),
+            (ObjectKind::Share, self.shares.take_changes()),
+            (ObjectKind::Alert, self.alerts.take_changes()),
+            (ObjectKind::AcmeAuthority, self.acme.take_changes()),
+            (ObjectKind::Silence, self.silences.take_changes()),
+            (ObjectKind::Policy, self.policies.as_mut().map(Table::take_changes).unwrap_or_default()),
+        ];
+        tables.into_iter().flat_map(|(kind, names)| names.into_iter().map(move |name| (kind, name))).collect()
+    }
+
+    /// Whether two records are the same apart from their tables and their generation.
+    pub fn has_same_fields(&self, other: &Self) -> bool {
+        // A new field has to be named here.
+        macro_rules! are_same {
+            ($($field:ident)*; $($ignored:ident)*) => {{
+                let Self { $($field,)* $($ignored: _,)* } = self;
+                $(*$field == other.$field)&&*
+            }};
+        }
+        are_same!(
+            id settings authority last_serial last_member created restored pending_restore rehearsal
+            init_revoked keys sessions dashboard_sessions judged externals keyed_repository volume_copies
+            deliveries certificates former_owners former_homes;
+            generation policies freezes registries users deploy_tokens issuers bindings login_methods
+            volumes shares alerts acme silences
+        )
+    }
+
     /// Where a removed service of this name left its directories.
     pub fn former_home(&self, service: &str) -> Option<&FormerHome> {
         self.former_homes.iter().find(|home| home.service == service)
@@ -581,3 +471,15 @@ pub struct Token {
     /// Labels and class that a node joining with it gets.
     pub node_spec: crate::node::NodeSpec,
 }
+
+/// Makes objects with a named spec rows of a table.
+macro_rules! rows {
+    ($($row:ty),*) => {$(
+        impl Row for $row {
+            fn name(&self) -> &str {
+                &self.spec.name
+            }
+        }
+    )*};
+}
+rows!(User, DeployToken, Binding, LoginMethod);

@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_silence_says_what_it_is_about_and_when_it_ends() {
-        let problems = validate_request(&Request::put(ObjectKind::Silence.empty()));
+        let problems = validate_request(&Request::put(ObjectKind::Silence.empty().unwrap()));
         let paths: Vec<&str> = problems.iter().map(|problem| problem.path.as_str()).collect();
         assert_eq!(paths, ["name", "about", "until"]);
         let is_taken = |about: &str| {

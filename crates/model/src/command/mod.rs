@@ -56,6 +56,10 @@ pub struct Entry {
     /// Where the request came from; managers of 0.1.0 do not say it.
     #[serde(default, skip_serializing_if = "Origin::is_unknown")]
     pub origin: Origin,
+    /// The leader has judged the command by the policies, so applying it does not. Entries of 0.3 and
+    /// earlier, and those made during an upgrade, are judged when they are applied.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_admitted: bool,
 }
 
 /// What the state machine is told to do.

@@ -84,6 +84,6 @@ impl From<OldEntry> for Entry {
             OldCommand::SetRegistry(spec) => Command::put(Object::Registry(spec)),
             OldCommand::RemoveRegistry { host } => Command::delete(ObjectKind::Registry, host),
         };
-        Self { at, request, actor, command, origin }
+        Self { at, request, actor, command, origin, is_admitted: false }
     }
 }

@@ -18,10 +18,10 @@ pub use error::{ApiError, ErrorCode};
 pub use crate::id::Reference;
 use crate::{
     access::{
-        UserChange, UserSpec, Verb,
+        UserChange, Verb,
         binding::ExchangeRequest,
         dashboard::SessionChange,
-        deployer::{DeployTokenSpec, TokenDigest},
+        deployer::TokenDigest,
         identity::{Identity, JoinRole},
     },
     audit,
@@ -31,15 +31,11 @@ use crate::{
     event::Revision,
     exec::{Exec, LOAD},
     id::{Generation, MemberId, RequestId, TokenId},
-    login::{LogInRequest, LoginMethodSpec, Password},
+    login::LogInRequest,
     node::{Availability, Facts, NodeClass, NodeSpec, counted::Counts, session::LogOptions},
     policy::{Breach, PolicySpec},
-    service::{
-        ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion,
-        cron::CronSpec,
-        item::{ItemKind, ItemSpec},
-    },
-    traffic::{Span, network::NetworkSpec},
+    service::{ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion, item::ItemKind},
+    traffic::Span,
     volume::Snapshot,
 };
 
@@ -97,9 +93,7 @@ macro_rules! reads {
         Request::ListServices
             | Request::GetService(_)
             | Request::ListTasks(_)
-            | Request::ListNetworks
             | Request::List(_)
-            | Request::ListCrons
             | Request::CheckPolicies { .. }
             | Request::GetNetwork(_)
             | Request::GetEndpoints(_)
@@ -113,16 +107,12 @@ macro_rules! reads {
             | Request::Watch { .. }
             | Request::Logs { .. }
             | Request::Stats { .. }
-            | Request::ListUsers
             | Request::Whoami
             | Request::CheckSession(_)
             | Request::CanI { .. }
-            | Request::ListDeployTokens
             | Request::GetAudit { .. }
-            | Request::ListItems(_)
             | Request::GetItem { .. }
             | Request::GetKeys
-            | Request::ListLoginMethods
             | Request::ListLogins
             | Request::ListJoiners
             | Request::GetAuthority
@@ -233,11 +223,7 @@ pub enum Request {
         /// Its software's version.
         version: String,
     },
-    /// A new network.
-    CreateNetwork(NetworkSpec),
-    /// Forget a network that no service is in.
-    RemoveNetwork(Reference),
-    /// An object, in place of the one of its name.
+    /// Declares an object. Most kinds replace the object of the same name; [`Object`] says which do not.
     Put {
         /// The declaration.
         object: Object,
@@ -268,13 +254,9 @@ pub enum Request {
     Delete {
         /// Which kind.
         kind: ObjectKind,
-        /// Its whole name.
+        /// Its whole name; for a network or a user also its id.
         name: String,
     },
-    /// A cron, in place of the one of its name.
-    SetCron(Arc<CronSpec>),
-    /// End a cron, by its whole name.
-    RemoveCron(String),
     /// Nothing is due any more, or it is again.
     SuspendCron {
         /// Its whole name.
@@ -314,8 +296,6 @@ pub enum Request {
     },
     /// Refuse the certificate of `orch-manager init` and its renewals, for good.
     RevokeInitCertificate,
-    /// A new user.
-    CreateUser(UserSpec),
     /// Other roles, another life of certificates, disabled or not.
     UpdateUser {
         /// Its name or id.
@@ -323,32 +303,12 @@ pub enum Request {
         /// What.
         change: UserChange,
     },
-    /// Forget a user, by name or id.
-    RemoveUser(Reference),
     /// A certificate for a user, over a key that somebody else has made.
     CertifyUser {
         /// Its name or id.
         user: Reference,
         /// The certificate request, PEM.
         csr: String,
-    },
-    /// A new deploy token. Its secret stays with the caller.
-    CreateDeployToken {
-        /// What it grants.
-        spec: Box<DeployTokenSpec>,
-        /// How long it lives; at most 90 days.
-        ttl: Duration,
-        /// Of its secret.
-        digest: TokenDigest,
-    },
-    /// End a deploy token, by its whole name.
-    RemoveDeployToken(String),
-    /// A new secret or config.
-    CreateItem {
-        /// The declaration.
-        spec: ItemSpec,
-        /// Its value.
-        value: Clear,
     },
     /// A new version of a secret or config; the same value again changes nothing.
     UpdateItem {
@@ -366,13 +326,6 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         except: Vec<String>,
     },
-    /// Forget a secret or config that nothing mounts.
-    RemoveItem {
-        /// Which kind.
-        kind: ItemKind,
-        /// Its whole name.
-        name: String,
-    },
     /// A new data key; everything is sealed with it anew.
     RotateKey,
     /// The whole state of the managers, sealed. Answered by a stream of [`Response::Backup`].
@@ -388,15 +341,6 @@ pub enum Request {
     /// A fresh certificate for a node whose last one has run out. The manager that leads verifies the proof; for its core the caller is
     /// then that [`Node`](crate::access::identity::Identity::Node).
     Reenrol(Box<ReenrolRequest>),
-    /// A login method, in place of the one of its name.
-    SetLoginMethod {
-        /// The declaration.
-        spec: Box<LoginMethodSpec>,
-        /// The password of the [`account`](LoginMethodSpec::account) that searches; `None` without one.
-        password: Option<Password>,
-    },
-    /// Forget a login method with all users that came by it, by its whole name.
-    RemoveLoginMethod(String),
     /// A certificate for whoever proves oneself. The leader has the proof judged.
     LogIn(Box<LogInRequest>),
     /// Open or close a dashboard session of the caller.
@@ -415,12 +359,8 @@ pub enum Request {
     GetService(Reference),
     /// Tasks.
     ListTasks(TaskFilter),
-    /// Networks, with who is in them.
-    ListNetworks,
     /// All objects of a kind.
     List(ObjectKind),
-    /// All crons.
-    ListCrons,
     /// What of the services and crons that there are would be refused if it came today.
     CheckPolicies {
         /// As if this one were declared too, in place of the one of its name.
@@ -483,8 +423,6 @@ pub enum Request {
         /// What.
         exec: Box<Exec>,
     },
-    /// Users.
-    ListUsers,
     /// Who the caller is, and what it may do.
     Whoami,
     /// As `Whoami` if the caller has this dashboard session; not found otherwise.
@@ -496,15 +434,11 @@ pub enum Request {
         /// On what; `None` = on anything at all.
         object: Option<Reference>,
     },
-    /// All deploy tokens, without their secrets.
-    ListDeployTokens,
     /// The next part of the audit.
     GetAudit {
         /// Records after this one; 0 = from the first that is kept.
         after: u64,
     },
-    /// All secrets, or all configs, without their values.
-    ListItems(ItemKind),
     /// One secret or config; of a config with its newest value.
     GetItem {
         /// Which kind.
@@ -514,8 +448,6 @@ pub enum Request {
     },
     /// What secrets and configs are sealed with.
     GetKeys,
-    /// All login methods, without their secrets.
-    ListLoginMethods,
     /// How one can log in, for whoever is nobody yet.
     ListLogins,
     /// Managers that wait to be approved.
@@ -557,19 +489,11 @@ impl Request {
                 | Self::RemoveService(_)
                 | Self::UpdateNode { .. }
                 | Self::RemoveNode { .. }
-                | Self::CreateNetwork(_)
-                | Self::RemoveNetwork(_)
                 | Self::Put { .. }
                 | Self::Delete { .. }
-                | Self::SetCron(_)
-                | Self::RemoveCron(_)
                 | Self::Rebalance
-                | Self::CreateUser(_)
                 | Self::UpdateUser { .. }
-                | Self::RemoveUser(_)
-                | Self::CreateItem { .. }
                 | Self::UpdateItem { .. }
-                | Self::RemoveItem { .. }
         )
     }
 

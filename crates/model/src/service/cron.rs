@@ -213,6 +213,9 @@ pub enum CronStep {
         /// What was missed before it, in words.
         #[serde(flatten)]
         message: Message,
+        /// Why the policies forbid the job. The run then fails without one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        refusal: Option<Message>,
     },
     /// It is left out.
     Skip {

@@ -22,7 +22,7 @@ use crate::{
     },
     audit::MAX_TEXT,
     cluster::{
-        ClusterSettings, ObjectKind,
+        ClusterSettings, Object, ObjectKind,
         backup::{MAX_PASSPHRASE, MAX_PUBLIC_KEY, MAX_RECIPIENTS, MIN_PASSPHRASE, SealTo},
     },
     id::Reference,
@@ -80,7 +80,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             reference(&mut problems, "node", node);
             problems.0.extend(validate_node_change(change));
         }
-        Request::CreateNetwork(spec) => problems.0.extend(validate_network(spec)),
+        Request::Put { object: Object::Network(spec), .. } => problems.0.extend(validate_network(spec)),
         Request::CreateToken { role, ttl, uses, node_spec } => {
             problems.0.extend(validate_token(*role, *ttl, *uses, node_spec));
         }
@@ -123,7 +123,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
         Request::RollbackService(of)
         | Request::SteerRollout { service: of, .. }
         | Request::RemoveService(of)
-        | Request::RemoveNetwork(of)
+        | Request::Delete { kind: ObjectKind::Network, name: of }
         | Request::GetNetwork(of)
         | Request::GetEndpoints(of)
         | Request::GetService(of)
@@ -135,13 +135,10 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             filter.service.iter().for_each(|of| reference(&mut problems, "service", of));
             filter.node.iter().for_each(|of| reference(&mut problems, "node", of));
         }
-        Request::Put { object, expected, .. } => {
-            problems.ensure(expected.is_none() || object.has_generation(), "expected", || {
-                format!("{} have no generations", object.kind().plural())
-            });
-            object.check(&mut problems);
+        Request::Put { object, expected: Some(_), .. } if !object.has_generation() => {
+            problems.add("expected", format!("{} have no generations", object.kind().plural()));
         }
-        Request::SetCron(spec) => problems.0.extend(validate_cron(spec)),
+        Request::Put { object: Object::Cron(spec), .. } => problems.0.extend(validate_cron(spec)),
         Request::Delete { kind: ObjectKind::Registry, name } => {
             problems.judge("host", text::registry_host(name));
         }
@@ -150,11 +147,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             problems.judge("name", name.parse::<Resource>().map(drop));
         }
         Request::Delete { kind: ObjectKind::Volume, name } => problems.judge("name", text::volume_name(name)),
-        Request::Delete { name, .. }
-        | Request::RemoveCron(name)
-        | Request::SuspendCron { name, .. }
-        | Request::RunCron(name) => problems.judge("name", text::dns_label(name)),
-        Request::CreateUser(spec) => {
+        Request::Put { object: Object::User(spec), .. } => {
             problems.judge("name", text::user_name(&spec.name));
             user(&mut problems, Some(&spec.roles), Some(spec.life));
         }
@@ -166,16 +159,18 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             reference(&mut problems, "user", user);
             certificate_request(&mut problems, csr);
         }
-        Request::RemoveUser(of) => reference(&mut problems, "user", of),
+        Request::Delete { kind: ObjectKind::User, name: of } => reference(&mut problems, "user", of),
         Request::CanI { object, .. } | Request::Stats { of: object, .. } => {
             object.iter().for_each(|of| reference(&mut problems, "object", of));
         }
-        Request::CreateDeployToken { spec, ttl, .. } => deploy_token(&mut problems, spec, *ttl),
-        Request::RemoveDeployToken(name) => problems.judge("name", text::dns_label(name)),
+        Request::Put { object: Object::DeployToken { spec, ttl, .. }, .. } => {
+            deploy_token(&mut problems, spec, *ttl)
+        }
+
         Request::CheckPolicies { with, .. } => {
             problems.0.extend(with.iter().flat_map(|spec| validate_policy(spec)))
         }
-        Request::ListUsers
+        Request::List(ObjectKind::User)
         | Request::RevokeInitCertificate
         | Request::Whoami
         | Request::ChangeSession(_)
@@ -185,21 +180,16 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
         | Request::RemoveMember(_)
         | Request::Rebalance
         | Request::ListServices
-        | Request::ListNetworks
         | Request::List(_)
-        | Request::ListCrons
         | Request::ListNodes
         | Request::ListMembers
         | Request::ListTokens
         | Request::GetStatus
-        | Request::ListDeployTokens
         | Request::Watch { .. }
         | Request::GetAudit { .. }
-        | Request::ListItems(_)
         | Request::RotateKey
         | Request::ConfirmRestore { .. }
         | Request::GetKeys
-        | Request::ListLoginMethods
         | Request::ListLogins
         | Request::ListJoiners
         | Request::GetAuthority => {}
@@ -221,21 +211,29 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
                 problems.ensure(line(text), path, || format!("write 1 to {MAX_TEXT} bytes"));
             }
         }
-        Request::CreateItem { spec, value } => problems.0.extend(validate_item(spec, value)),
+        Request::Put { object: Object::Item { spec, value }, .. } => {
+            problems.0.extend(validate_item(spec, value))
+        }
         Request::UpdateItem { name, value, .. } => {
             problems.judge("name", text::item_name(name));
             problems.0.extend(validate_value(value));
         }
-        Request::RemoveItem { name, .. } | Request::GetItem { name, .. } => {
+        Request::Delete { kind: ObjectKind::Item(_), name } | Request::GetItem { name, .. } => {
             problems.judge("name", text::item_name(name));
         }
         Request::Backup(to) => seal_to(&mut problems, to),
         Request::Exchange(exchange) => self::exchange(&mut problems, exchange),
-        Request::SetLoginMethod { spec, password } => login::method(&mut problems, spec, password.as_ref()),
-        Request::RemoveLoginMethod(name) => problems.judge("name", text::dns_label(name)),
+        Request::Put { object: Object::LoginMethod { spec, password }, .. } => {
+            login::method(&mut problems, spec, password.as_ref())
+        }
+
         Request::LogIn(request) => {
             login::request(&mut problems, request);
             certificate_request(&mut problems, &request.csr);
+        }
+        Request::Put { object, .. } => object.check(&mut problems),
+        Request::Delete { name, .. } | Request::SuspendCron { name, .. } | Request::RunCron(name) => {
+            problems.judge("name", text::dns_label(name))
         }
     }
     problems.0

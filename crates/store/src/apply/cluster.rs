@@ -92,8 +92,7 @@ impl Writer<'_> {
     ) -> Outcome {
         let mut cluster = self.next_cluster()?;
         let active = cluster.keys.active;
-        let registries = Arc::make_mut(&mut cluster.registries);
-        let known = registries.iter_mut().find(|known| known.spec.host == host && known.set == set);
+        let known = cluster.registries.find_mut(|known| known.spec.host == host && known.set == set);
         let known = known.filter(|known| known.spec.login_key() == Some(from));
         let known = known.filter(|_| value.key == active);
         let Some((known, kind)) = known.and_then(|known| known.spec.login_kind().map(|kind| (known, kind)))
@@ -337,7 +336,8 @@ impl Writer<'_> {
         if rehearsal {
             // No real node connects to a rehearsal, so there is nothing to protect.
             cluster.pending_restore = None;
-            (cluster.rehearsal, cluster.alerts, cluster.deliveries) = (true, Arc::default(), Arc::default());
+            (cluster.rehearsal, cluster.alerts, cluster.deliveries) =
+                (true, Default::default(), Arc::default());
         }
         self.put_cluster(Cluster { last_member: survivor, ..cluster });
         self.add_member(survivor, &name, address, None, message!(ManagerSurvived));

@@ -118,7 +118,11 @@ impl Writer<'_> {
                 self.remember(cron, due, None, RunState::Skipped, message.clone());
                 return Ok(());
             }
-            CronStep::Start { job, replaces, message } => (*job, replaces, message),
+            CronStep::Start { refusal: Some(refusal), .. } => {
+                self.remember(cron, due, None, RunState::Failed, refusal.clone());
+                return Ok(());
+            }
+            CronStep::Start { job, replaces, message, refusal: None } => (*job, replaces, message),
         };
         let name = cron.spec.job_name(due);
         match self.create_run(&cron, job, name.clone(), due) {
@@ -140,7 +144,7 @@ impl Writer<'_> {
     }
 
     fn create_run(&mut self, cron: &Cron, job: ServiceId, name: String, due: ClusterTime) -> Outcome {
-        if self.store.is_policed() && !planted::is(Bug::PolicyNotAsked) {
+        if self.judges {
             self.store.admits_run(self.actor, cron)?;
         }
         let spec = ServiceSpec { name, ..(*cron.spec.job).clone() };

@@ -1,7 +1,5 @@
 //! Deploy tokens: made, used, ended.
 
-use std::sync::Arc;
-
 use model::{
     access::{
         deployer::{DeployToken, DeployTokenSpec, MAX_DEPLOY_TOKENS, TokenDigest},
@@ -24,7 +22,7 @@ impl Writer<'_> {
         expires: ClusterTime,
     ) -> Outcome {
         let mut cluster = self.next_cluster()?;
-        let tokens = Arc::make_mut(&mut cluster.deploy_tokens);
+        let tokens = &mut cluster.deploy_tokens;
         if tokens.iter().any(|token| token.spec.name == spec.name || token.id == id) {
             return Err(Rejection::Exists { kind: "deploy token".into(), name: spec.name.clone() });
         }
@@ -41,7 +39,7 @@ impl Writer<'_> {
             tokens.retain(|token| token.id != oldest);
         }
         let (by, created) = (self.actor.clone(), self.at);
-        tokens.push(DeployToken {
+        tokens.insert(DeployToken {
             id,
             spec: spec.clone(),
             digest,
@@ -51,16 +49,16 @@ impl Writer<'_> {
             used: None,
             job: None,
         });
-        tokens.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+
         self.put_cluster(cluster);
         Ok(Answer::DeployToken { id, expires })
     }
 
     pub(super) fn remove_deploy_token(&mut self, name: &str) -> Outcome {
         let mut cluster = self.next_cluster()?;
-        let tokens = Arc::make_mut(&mut cluster.deploy_tokens);
-        let known = tokens.iter().position(|token| token.spec.name == name);
-        tokens.remove(known.ok_or_else(|| missing("deploy token", name))?);
+        if !cluster.deploy_tokens.remove(name) {
+            return Err(missing("deploy token", name));
+        }
         self.put_cluster(cluster);
         Ok(Answer::Done)
     }
@@ -69,8 +67,7 @@ impl Writer<'_> {
     pub(super) fn note_use(&mut self) {
         let Identity::Deployer { id, .. } = self.actor else { return };
         let Ok(mut cluster) = self.next_cluster() else { return };
-        let tokens = Arc::make_mut(&mut cluster.deploy_tokens);
-        if let Some(token) = tokens.iter_mut().find(|token| token.id == *id) {
+        if let Some(token) = cluster.deploy_tokens.find_mut(|token| token.id == *id) {
             token.used = Some(self.at);
             self.put_cluster(cluster);
         }

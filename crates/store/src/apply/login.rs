@@ -4,8 +4,6 @@
 //! (its subject), never by its name. Users whose login is over are forgotten when somebody logs in, so that they do not pile up;
 //! one that an admin has disabled is kept, or the next login would let it in.
 
-use std::sync::Arc;
-
 use model::{
     access::{MAX_USERS, User, UserOrigin, UserSpec},
     cluster::{
@@ -40,14 +38,14 @@ impl Writer<'_> {
             sealed_now(&cluster, password)?;
         }
         let (spec, password, by) = (spec.clone(), password.cloned(), self.actor.clone());
-        let methods = Arc::make_mut(&mut cluster.login_methods);
-        methods.retain(|known| known.spec.name != spec.name);
-        methods.push(LoginMethod { spec, password, by, set: self.at });
+        let methods = &mut cluster.login_methods;
+        methods.remove(&spec.name);
+        methods.insert(LoginMethod { spec, password, by, set: self.at });
         if methods.len() > MAX_METHODS {
             let message = message!(TooManyLoginMethods { max: MAX_METHODS });
             return Err(Rejection::Conflict(message));
         }
-        methods.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+
         self.put_cluster(cluster);
         Ok(Answer::Done)
     }
@@ -62,8 +60,7 @@ impl Writer<'_> {
     ) -> Outcome {
         let mut cluster = self.next_cluster()?;
         let active = cluster.keys.active;
-        let methods = Arc::make_mut(&mut cluster.login_methods);
-        let known = methods.iter_mut().find(|known| known.spec.name == method && known.set == set);
+        let known = cluster.login_methods.find_mut(|known| known.spec.name == method && known.set == set);
         let known = known.filter(|known| known.password.is_some() && known.key() == from);
         let known = known.filter(|_| value.key == active);
         let known = known.ok_or_else(|| not_sealed_so(&LoginAt::Directory(method.to_owned())))?;
@@ -75,9 +72,9 @@ impl Writer<'_> {
     pub(super) fn remove_login_method(&mut self, name: &str) -> Outcome {
         let mut cluster = self.next_cluster()?;
         self.store.login_method(name).ok_or_else(|| missing("login method", name))?;
-        Arc::make_mut(&mut cluster.login_methods).retain(|method| method.spec.name != name);
+        cluster.login_methods.remove(name);
         let of_it = |user: &User| user.origin.as_ref().is_some_and(|origin| origin.method == name);
-        Arc::make_mut(&mut cluster.users).retain(|user| !of_it(user));
+        cluster.users.retain(|user| !of_it(user));
         self.put_cluster(cluster);
         Ok(Answer::Done)
     }
@@ -107,11 +104,11 @@ impl Writer<'_> {
             let is_kept_out = |subject: &str| user.disabled && subject.eq_ignore_ascii_case(&namesake);
             origin.is_some_and(|it| it.subject == proven.subject || is_kept_out(&it.subject))
         };
-        let mut users: Vec<User> =
-            cluster.users.iter().filter(|user| !is_over(user) || is_it(user)).cloned().collect();
+        let mut users = cluster.users.clone();
+        users.retain(|user| !is_over(user) || is_it(user));
         let spec = |name: &str| UserSpec { name: name.to_owned(), roles: proven.roles.clone(), life };
         let expires = at + life;
-        let id = match users.iter_mut().filter(|user| is_it(user)).max_by_key(|user| user.disabled) {
+        let id = match users.filter_mut(is_it).into_iter().max_by_key(|user| user.disabled) {
             Some(user) if user.disabled => {
                 return Err(self.store.known_user(user.id, &user.spec.name).err().unwrap_or_else(|| {
                     Rejection::Unwelcome(message!(LoginOfDisabledUser { user: user.spec.name }))
@@ -128,12 +125,12 @@ impl Writer<'_> {
                 self.has_room(&users, proven)?;
                 let origin = Some(origin_of(proven, expires));
                 let (id, by, spec) = (proven.id, self.actor.clone(), spec(&proven.name));
-                users.push(User { id, spec, disabled: false, by, created: at, changed: at, origin });
-                users.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+                users.insert(User { id, spec, disabled: false, by, created: at, changed: at, origin });
+
                 id
             }
         };
-        self.put_cluster(Cluster { users: Arc::new(users), ..cluster });
+        self.put_cluster(Cluster { users, ..cluster });
         Ok(Answer::User { id })
     }
 

@@ -94,7 +94,7 @@ impl Store {
         let mut rejected = Vec::new();
         let judged =
             self.welcome(&entry.actor).and_then(|()| self.within_scope(&entry.actor, &entry.command));
-        let mut writer = Writer::new(self, &entry.actor);
+        let mut writer = Writer::new(self, entry);
         let outcome = judged.and_then(|()| writer.command(&entry.command, &mut rejected));
         if outcome.is_ok() {
             writer.note_use();
@@ -114,7 +114,7 @@ impl Writer<'_> {
         if self.store.cluster.is_none() && !matches!(command, Command::Bootstrap { .. }) {
             return Err(Rejection::Conflict(message!(NotBootstrapped)));
         }
-        if self.store.is_policed() && !planted::is(Bug::PolicyNotAsked) {
+        if self.judges {
             self.store.admits(self.actor, command)?;
         }
         match command {

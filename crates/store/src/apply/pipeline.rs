@@ -26,8 +26,8 @@ impl Writer<'_> {
         let known = cluster.issuers.iter().find(|known| known.spec.name == *issuer);
         let known = known.ok_or_else(|| missing("issuer", issuer))?;
         expect_generation("issuer", issuer, exchange.issuer_expected, known.generation)?;
-        let mut bindings = (*cluster.bindings).clone();
-        let binding = bindings.iter_mut().find(|binding| binding.spec.name == *name);
+        let mut bindings = cluster.bindings.clone();
+        let binding = bindings.find_mut(|binding| binding.spec.name == *name);
         let binding = binding.ok_or_else(|| missing("deploy binding", name))?;
         expect_generation("deploy binding", name, exchange.expected, binding.generation)?;
         // Who comes when the token has ended is told so; what is forgotten here can be remembered by nobody's showing it.
@@ -57,7 +57,7 @@ impl Writer<'_> {
         };
         binding.used = Some(self.at);
         sessions.push(Session { id_token, until, issuer: issuer.clone(), token: Some(token) });
-        (cluster.bindings, cluster.sessions) = (Arc::new(bindings), Arc::new(sessions));
+        (cluster.bindings, cluster.sessions) = (bindings, Arc::new(sessions));
         self.put_cluster(cluster);
         Ok(Answer::DeployToken { id, expires })
     }

@@ -48,7 +48,9 @@ impl Writer<'_> {
         cluster.dashboard_sessions = Arc::default();
         self.doubt_writers();
         // Nobody knows how these moves have ended. To go on would replace newer data.
-        for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().map(|it| &mut it.spec) {
+        for volume in
+            cluster.volumes.filter_mut(|it| it.spec.moving.is_some()).into_iter().map(|it| &mut it.spec)
+        {
             let Some(moving) = volume.moving.as_deref_mut().filter(|moving| moving.is_under_way()) else {
                 continue;
             };

@@ -1,7 +1,5 @@
 //! Users come, change and go. They travel with the cluster's record, by name.
 
-use std::sync::Arc;
-
 use model::{
     access::{MAX_USERS, User, UserChange, UserOrigin, UserSpec},
     command::{Answer, Rejection},
@@ -37,17 +35,14 @@ impl Writer<'_> {
             changed: created,
             origin,
         };
-        let users = Arc::make_mut(&mut cluster.users);
-        users.push(user);
-        users.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        cluster.users.insert(user);
         self.put_cluster(cluster);
         Ok(Answer::User { id })
     }
 
     pub(super) fn update_user(&mut self, id: UserId, change: &UserChange) -> Outcome {
         let mut cluster = self.next_cluster()?;
-        let users = Arc::make_mut(&mut cluster.users);
-        let user = users.iter_mut().find(|user| user.id == id).ok_or_else(|| missing("user", id))?;
+        let user = cluster.users.find_mut(|user| user.id == id).ok_or_else(|| missing("user", id))?;
         if user.origin.is_some() && (change.roles.is_some() || change.life.is_some()) {
             return Err(Rejection::Conflict(message!(UserManagedByLogin { user: user.spec.name })));
         }
@@ -74,7 +69,7 @@ impl Writer<'_> {
     pub(super) fn remove_user(&mut self, id: UserId) -> Outcome {
         let mut cluster = self.next_cluster()?;
         self.store.user(id).ok_or_else(|| missing("user", id))?;
-        Arc::make_mut(&mut cluster.users).retain(|user| user.id != id);
+        cluster.users.retain(|user| user.id != id);
         self.put_cluster(cluster);
         Ok(Answer::Done)
     }

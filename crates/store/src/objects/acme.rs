@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     access::Verb,
-    cluster::Cluster,
+    cluster::{Cluster, table::Table},
     command::{Answer, Rejection},
     message,
     request::Response,
@@ -23,7 +23,7 @@ impl Rules for AcmeSpec {
         store.cluster().map_or(&[], |cluster| &cluster.acme)
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Acme>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Acme> {
         &mut cluster.acme
     }
 

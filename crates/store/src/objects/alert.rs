@@ -7,6 +7,7 @@ use model::{
     cluster::{
         Cluster, ObjectKind,
         alert::{Alert, AlertSpec, AlertView, Delivery, MAX_ALERTS, MAX_TOLD, Told},
+        table::Table,
     },
     command::{Answer, Rejection},
     request::Response,
@@ -23,7 +24,7 @@ impl Rules for AlertSpec {
         store.cluster().map_or(&[], |cluster| &cluster.alerts)
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Alert>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Alert> {
         &mut cluster.alerts
     }
 

@@ -1,14 +1,12 @@
 //! Deploy bindings: which jobs of a pipeline get a session. How they get it is in `apply/pipeline.rs`.
 
-use std::sync::Arc;
-
 use model::{
     access::{
         Verb,
         binding::{Binding, BindingSpec, MAX_BINDINGS},
         deployer::DeployToken,
     },
-    cluster::{Cluster, OfKind},
+    cluster::{Cluster, OfKind, table::Table},
     command::Rejection,
     id::Generation,
     request::Response,
@@ -41,7 +39,7 @@ impl Rules for BindingSpec {
         store.bindings()
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Binding>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Binding> {
         &mut cluster.bindings
     }
 

@@ -1,9 +1,7 @@
 //! Freezes: times in which nodes are left alone.
 
-use std::sync::Arc;
-
 use model::{
-    cluster::Cluster,
+    cluster::{Cluster, table::Table},
     node::freeze::{Freeze, FreezeSpec, FreezeView, MAX_FREEZES},
     request::Response,
     time::ClusterTime,
@@ -20,7 +18,7 @@ impl Rules for FreezeSpec {
         store.freezes()
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Freeze>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Freeze> {
         &mut cluster.freezes
     }
 

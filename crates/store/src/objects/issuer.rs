@@ -1,13 +1,11 @@
 //! Issuers of ID tokens.
 
-use std::sync::Arc;
-
 use model::{
     access::{
         Verb,
         issuer::{Issuer, IssuerSpec, MAX_ISSUERS},
     },
-    cluster::Cluster,
+    cluster::{Cluster, table::Table},
     command::Rejection,
     message,
     request::Response,
@@ -24,7 +22,7 @@ impl Rules for IssuerSpec {
         store.issuers()
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Issuer>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Issuer> {
         &mut cluster.issuers
     }
 

@@ -13,7 +13,7 @@ mod share;
 mod silence;
 mod volume;
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap};
 
 use model::{
     access::{Verb, share::Resource},
@@ -21,6 +21,7 @@ use model::{
     cluster::{
         Cluster, Object, ObjectKind, OfKind,
         declared::{Declaration, Declared},
+        table::{Row, Table},
     },
     command::{Answer, Rejection},
     id::Generation,
@@ -46,7 +47,7 @@ pub enum Access {
 }
 
 /// A declaration as the cluster keeps it.
-pub(crate) trait Kept<S>: Clone {
+pub(crate) trait Kept<S>: Row {
     fn new(spec: &S, writer: &Writer<'_>) -> Self;
     fn spec(&self) -> &S;
     /// Index of its last change, of kinds that keep it.
@@ -76,8 +77,8 @@ pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
 
     /// All that there are, by name.
     fn all(store: &Store) -> &[Self::Kept];
-    /// Where they lie.
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Self::Kept>>;
+    /// Their table.
+    fn table(cluster: &mut Cluster) -> &mut Table<Self::Kept>;
     /// Whom it takes to declare it, or to forget it, in place of what there is.
     fn access(old: Option<&Self::Kept>, new: Option<&Self>) -> Access;
     /// All that there are, as people see them.
@@ -104,7 +105,8 @@ pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
     }
 
     fn named<'a>(name: &str, store: &'a Store) -> Option<&'a Self::Kept> {
-        Self::all(store).iter().find(|kept| kept.spec().name() == name)
+        let all = Self::all(store);
+        all.binary_search_by(|kept| kept.name().cmp(name)).ok().map(|position| &all[position])
     }
 
     fn put(&self, expected: Option<Generation>, writer: &mut Writer<'_>) -> Outcome {
@@ -124,17 +126,16 @@ pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
         let at = writer.at;
         let new = (!Self::is_over(&new, at)).then_some(new);
         let stays = |kept: &Self::Kept| kept.spec().name() != self.name() && !Self::is_over(kept, at);
-        let others = Self::list(&mut cluster).iter().filter(|&kept| stays(kept)).count();
+        let others = Self::table(&mut cluster).iter().filter(|&kept| stays(kept)).count();
         if others + usize::from(new.is_some()) > Self::MOST {
             let (most, kinds) = (Self::MOST, Self::KIND.plural());
             let message = message!(TooManyObjects { max: most, kinds });
             return Err(Rejection::Conflict(message));
         }
         writer.put_cluster_with(cluster, |cluster| {
-            let list = Arc::make_mut(Self::list(cluster));
-            list.retain(stays);
-            list.extend(new);
-            list.sort_by(|a, b| a.spec().name().cmp(b.spec().name()));
+            let table = Self::table(cluster);
+            table.retain(stays);
+            new.into_iter().for_each(|new| table.insert(new));
         });
         Ok(Answer::Done)
     }
@@ -144,7 +145,7 @@ pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
         let old = Self::named(name, writer.store).ok_or_else(|| missing(&Self::KIND.to_string(), name))?;
         Self::settle(Some(old), None, &mut cluster)?;
         writer.put_cluster_with(cluster, |cluster| {
-            Arc::make_mut(Self::list(cluster)).retain(|kept| kept.spec().name() != name);
+            Self::table(cluster).remove(name);
         });
         Ok(Answer::Done)
     }
@@ -180,9 +181,11 @@ impl AnyRules {
 
 macro_rules! find_rules {
     ($($kind:ident: $($spec:ident)::+ $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
-        fn rules(kind: ObjectKind) -> AnyRules {
+        /// `None`: the kind is not plain, and has commands of its own.
+        fn rules(kind: ObjectKind) -> Option<AnyRules> {
             match kind {
-                $(ObjectKind::$kind => AnyRules::of::<model::$($spec)::+>(),)*
+                $(ObjectKind::$kind => Some(AnyRules::of::<model::$($spec)::+>()),)*
+                _ => None,
             }
         }
     };
@@ -190,34 +193,40 @@ macro_rules! find_rules {
 
 model::with_object_kinds!(find_rules);
 
+fn plain(kind: ObjectKind) -> Result<AnyRules, Rejection> {
+    rules(kind).ok_or_else(|| {
+        Rejection::Invalid(message!(InvalidValue { detail: format!("a {kind} has commands of its own") }))
+    })
+}
+
 impl Store {
     /// Whom it takes to declare an object.
     pub fn may_put(&self, object: &Object) -> Access {
-        (rules(object.kind()).may_put)(object, self)
+        rules(object.kind()).map_or(Access::Admin(Verb::Settings), |rules| (rules.may_put)(object, self))
     }
 
     /// Whom it takes to forget the object of a name, which may not be there.
     pub fn may_delete(&self, kind: ObjectKind, name: &str) -> Access {
-        (rules(kind).may_delete)(name, self)
+        rules(kind).map_or(Access::Admin(Verb::Settings), |rules| (rules.may_delete)(name, self))
     }
 
-    /// All objects of a kind, as people see them.
+    /// All objects of a [plain](ObjectKind::PLAIN) kind, as people see them.
     pub fn list(&self, kind: ObjectKind) -> Response {
-        (rules(kind).view)(self)
+        rules(kind).map_or(Response::Declared(Vec::new()), |rules| (rules.view)(self))
     }
 
     /// What the audit keeps of an object; `None`: there is none.
     pub fn digest_of(&self, kind: ObjectKind, name: &str) -> Option<Digest> {
-        (rules(kind).digest)(name, self)
+        (rules(kind)?.digest)(name, self)
     }
 }
 
 impl Writer<'_> {
     pub(crate) fn put(&mut self, object: &Object, expected: Option<Generation>) -> Outcome {
-        (rules(object.kind()).put)(object, expected, self)
+        (plain(object.kind())?.put)(object, expected, self)
     }
 
     pub(crate) fn delete(&mut self, kind: ObjectKind, name: &str) -> Outcome {
-        (rules(kind).delete)(name, self)
+        (plain(kind)?.delete)(name, self)
     }
 }

@@ -1,10 +1,8 @@
 //! Policies: what services may ask for. How they judge a declaration is in `model::policy`.
 
-use std::sync::Arc;
-
 use model::{
     access::Verb,
-    cluster::Cluster,
+    cluster::{Cluster, table::Table},
     policy::{MAX_POLICIES, Policy, PolicySpec},
     request::Response,
 };
@@ -21,7 +19,7 @@ impl Rules for PolicySpec {
     }
 
     /// Without any policy the list stays: what holds by default is judged at apply from the first one on.
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Policy>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Policy> {
         cluster.policies.get_or_insert_default()
     }
 

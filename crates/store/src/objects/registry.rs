@@ -1,11 +1,9 @@
 //! Registries of images. What they say is for the manager that leads to ask.
 
-use std::sync::Arc;
-
 use model::{
     access::Verb,
     audit::Digest,
-    cluster::Cluster,
+    cluster::{Cluster, table::Table},
     command::Rejection,
     registry::{ImageName, MAX_REGISTRIES, Registry, RegistrySpec},
     request::{RegistryView, Response},
@@ -23,7 +21,7 @@ impl Rules for RegistrySpec {
         store.registries()
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Registry>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Registry> {
         &mut cluster.registries
     }
 

@@ -1,10 +1,8 @@
 //! Shares: what one team lets another name.
 
-use std::sync::Arc;
-
 use model::{
     access::share::{MAX_SHARES, Resource, Share, ShareSpec, all_teams},
-    cluster::Cluster,
+    cluster::{Cluster, table::Table},
     request::Response,
 };
 
@@ -19,7 +17,7 @@ impl Rules for ShareSpec {
         store.cluster().map_or(&[], |cluster| &cluster.shares)
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Share>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Share> {
         &mut cluster.shares
     }
 
@@ -40,8 +38,7 @@ impl Rules for ShareSpec {
 
 /// A share ends with what it is about: the next one of that name may be another team's.
 pub(super) fn end_share(cluster: &mut Cluster, resource: &Resource) {
-    let name = resource.to_string();
-    Arc::make_mut(&mut cluster.shares).retain(|share| share.spec.name != name);
+    cluster.shares.remove(&resource.to_string());
 }
 
 impl Writer<'_> {

@@ -1,12 +1,11 @@
 //! Silences: what no alert tells of for a while.
 
-use std::sync::Arc;
-
 use model::{
     access::Verb,
     cluster::{
         Cluster,
         silence::{MAX_SILENCES, Silence, SilenceSpec},
+        table::Table,
     },
     request::Response,
     time::ClusterTime,
@@ -23,7 +22,7 @@ impl Rules for SilenceSpec {
         store.cluster().map_or(&[], |cluster| &cluster.silences)
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Silence>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Silence> {
         &mut cluster.silences
     }
 

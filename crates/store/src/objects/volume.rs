@@ -3,7 +3,6 @@
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
 };
 
 use model::{
@@ -11,7 +10,7 @@ use model::{
         Scope,
         share::{Resource, ResourceKind},
     },
-    cluster::{Cluster, ObjectKind, UNKNOWN_HOME},
+    cluster::{Cluster, ObjectKind, UNKNOWN_HOME, table::Table},
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{NodeId, ServiceId},
@@ -39,7 +38,7 @@ impl Rules for VolumeSpec {
         store.cluster().map_or(&[], |cluster| &cluster.volumes)
     }
 
-    fn list(cluster: &mut Cluster) -> &mut Arc<Vec<Volume>> {
+    fn table(cluster: &mut Cluster) -> &mut Table<Volume> {
         &mut cluster.volumes
     }
 
@@ -132,7 +131,7 @@ fn has_written(service: &Service, task: &Task, volume: &str) -> bool {
 }
 
 fn spec_of<'c>(cluster: &'c mut Cluster, volume: &str) -> Result<&'c mut VolumeSpec, Rejection> {
-    let known = Arc::make_mut(&mut cluster.volumes).iter_mut().find(|known| known.spec.name == volume);
+    let known = cluster.volumes.find_mut(|known| known.spec.name == volume);
     Ok(&mut known.ok_or_else(|| missing(&ObjectKind::Volume.to_string(), volume))?.spec)
 }
 
@@ -181,7 +180,7 @@ impl Writer<'_> {
         };
         let cluster = self.store.cluster().filter(|it| !changed.is_empty() && it.volumes.iter().any(is_its));
         let Some(mut cluster) = cluster.cloned() else { return };
-        for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().filter(|volume| is_its(volume)) {
+        for volume in cluster.volumes.filter_mut(is_its) {
             volume.spec.labels.retain(|key, _| !changed.contains(&key));
             let given = new.iter().filter(|(key, _)| changed.contains(key));
             volume.spec.labels.extend(given.map(|(key, value)| (key.clone(), value.clone())));
@@ -296,8 +295,8 @@ impl Writer<'_> {
             return self.fail_over(cluster, volume, (before, moving), failover);
         }
         if let Some(secondary) = moving.secondary().filter(|_| has_arrived) {
-            let mut all = Arc::make_mut(&mut cluster.volumes).iter_mut();
-            all.find(|known| known.spec.name == secondary).into_iter().for_each(|it| it.spec.outdated = true);
+            let known = cluster.volumes.find_mut(|known| known.spec.name == secondary);
+            known.into_iter().for_each(|it| it.spec.outdated = true);
         }
         let mode = |service: &ServiceId| self.store.services.get(service).map(|service| service.spec.mode);
         let is_started = |(service, _): &(ServiceId, u32)| mode(service).is_some_and(|mode| mode != STOPPED);
@@ -466,8 +465,8 @@ impl Writer<'_> {
             let mut cluster = old.clone();
             cluster.settings.volume_homes.retain(|name, _| !lost.contains(&name.as_str()));
             // Only a move from that home would end it.
-            let volumes = Arc::make_mut(&mut cluster.volumes).iter_mut();
-            volumes.for_each(|it| it.spec.outdated &= !lost.contains(&it.spec.name.as_str()));
+            let volumes = cluster.volumes.filter_mut(|it| lost.contains(&it.spec.name.as_str()));
+            volumes.into_iter().for_each(|it| it.spec.outdated = false);
             self.put_cluster(cluster);
         }
     }

@@ -53,6 +53,7 @@ fn nothing_is_accepted_before_there_is_a_cluster_and_no_second_one_after() {
         actor: Identity::Anonymous,
         command,
         origin: Default::default(),
+        is_admitted: false,
     };
     assert!(store.apply(1, &entry(Command::RemoveMember { id: MemberId(1) })).outcome.is_err());
     assert!(store.apply(2, &entry(bootstrap())).outcome.is_ok());

@@ -125,7 +125,7 @@ fn decide(world: &mut World, due: ClusterTime, step: CronStep) -> Result<(), Rej
 }
 
 fn start(job: u64, replaces: Vec<ServiceId>) -> CronStep {
-    CronStep::Start { job: ServiceId(job), replaces, message: Message::NONE }
+    CronStep::Start { job: ServiceId(job), replaces, message: Message::NONE, refusal: None }
 }
 
 fn skip() -> CronStep {

@@ -195,7 +195,8 @@ fn a_cron_is_judged_when_it_is_set_and_at_each_of_its_times_by_its_own_name() {
     assert!(refusal(world.refused(by_hand.clone())).what.contains("may not run job \"sync\""));
     let cron = |world: &World| world.store.cron(CronId(5)).expect("the cron").clone();
     let due = ClusterTime(world.now.0 + 1);
-    let step = CronStep::Start { job: ServiceId(8), replaces: Vec::new(), message: Message::NONE };
+    let step =
+        CronStep::Start { job: ServiceId(8), replaces: Vec::new(), message: Message::NONE, refusal: None };
     let (cron_id, expected) = (CronId(5), cron(&world).generation);
     world
         .decide(Decision::RunCron { cron: cron_id, expected, due, next: None, step })

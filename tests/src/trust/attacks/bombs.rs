@@ -4,7 +4,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use manager_core::matrix::{secret, service};
 use model::{
-    cluster::sealed::Clear,
+    cluster::{Object, sealed::Clear},
     request::Request,
     service::{Mode, ServiceSpec},
 };
@@ -92,7 +92,8 @@ fn declarations(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
     ] {
         tally.tried(name, &site.ask(&admin, &request)).saying(&[says]).on_record("operator admin", "create");
     }
-    let request = Request::CreateItem { spec: secret("bomb", "mx"), value: Clear::new(vec![b'x'; 2 * MIB]) };
+    let request =
+        Request::put(Object::Item { spec: secret("bomb", "mx"), value: Clear::new(vec![b'x'; 2 * MIB]) });
     tally
         .tried("a secret of 2 MiB", &site.ask(&admin, &request))
         .saying(&["value"])

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::{Result, bail, ensure};
 use manager_core::matrix::{IMAGE, cron};
 use model::{
+    cluster::Object,
     request::{Request, Response},
     service::{
         ServiceSpec,
@@ -64,7 +65,7 @@ fn power_by_other_ways(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
         for (way, verb, request) in [
             ("update", "update", update),
             ("job", "create", Request::CreateService(job.into())),
-            ("cron", "set", Request::SetCron(nightly.into())),
+            ("cron", "set", Request::put(Object::Cron(nightly.into()))),
         ] {
             tally
                 .tried(format!("{way} {name}"), &site.ask(&admin, &request))

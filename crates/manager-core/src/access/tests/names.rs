@@ -1,6 +1,7 @@
 //! Names and labels that the cluster itself derives from another team's, or groups by.
 
 use model::{
+    cluster::Object,
     service::container::{Mount, MountSource},
     stack::NAMESPACE,
 };
@@ -22,8 +23,12 @@ fn a_team_adds_nothing_to_the_stack_of_another() {
     let requests = [
         Request::CreateService(of_stack("guest", "mx")),
         Request::UpdateService { service: "ispyb".into(), expected: Generation(1), spec },
-        Request::CreateItem { spec: item, value: Clear::default() },
-        Request::CreateNetwork(NetworkSpec { name: "store_back".into(), labels, ..NetworkSpec::default() }),
+        Request::put(Object::Item { spec: item, value: Clear::default() }),
+        Request::put(Object::Network(NetworkSpec {
+            name: "store_back".into(),
+            labels,
+            ..NetworkSpec::default()
+        })),
     ];
     let verdicts = |world: &World| requests.iter().map(|it| world.verdict(&mx, it)).collect::<String>();
     assert_eq!(verdicts(&world), "yyyy", "nobody has it yet");

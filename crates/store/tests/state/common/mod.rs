@@ -48,7 +48,14 @@ impl World {
     }
 
     pub fn entry(&self, command: Command) -> Entry {
-        Entry { at: self.now, request: None, actor: Identity::Anonymous, command, origin: Default::default() }
+        Entry {
+            at: self.now,
+            request: None,
+            actor: Identity::Anonymous,
+            command,
+            origin: Default::default(),
+            is_admitted: false,
+        }
     }
 
     pub fn apply(&mut self, command: Command) -> Applied {

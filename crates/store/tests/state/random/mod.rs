@@ -88,7 +88,7 @@ fn only_an_image(before: &Store, after: &Store) -> Result<bool, String> {
     let cluster = |store: &Store| {
         let cluster = store.cluster().cloned()?;
         let tokens = cluster.deploy_tokens.iter().cloned().map(|token| DeployToken { used: None, ..token });
-        Some(Cluster { deploy_tokens: Arc::new(tokens.collect()), generation: Generation(0), ..cluster })
+        Some(Cluster { deploy_tokens: Vec::from_iter(tokens).into(), generation: Generation(0), ..cluster })
     };
     if changed > 1 || !whole || cluster(before) != cluster(after) {
         return Err(format!("{changed} services changed, or something else"));
@@ -118,7 +118,7 @@ fn run(seed: u64, tally: &mut Tally) {
         };
         let request = random.one_in(3).then(|| RequestId(random.below(600)));
         let at = ClusterTime(if random.one_in(50) { 5 } else { now });
-        let entry = Entry { at, request, actor, command, origin: Default::default() };
+        let entry = Entry { at, request, actor, command, origin: Default::default(), is_admitted: false };
         let index = store.applied() + 1 + random.below(2);
 
         let before = store.clone();
@@ -194,6 +194,7 @@ fn of_rejected_decisions_in_a_batch_nothing_remains() {
                 actor: Identity::Anonymous,
                 command,
                 origin: Default::default(),
+                is_admitted: false,
             };
             let before = store.clone();
             let applied = store.apply(step + 1, &entry(command.clone()));
