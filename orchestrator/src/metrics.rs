@@ -37,6 +37,12 @@ struct OfService {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfCondition {
+    service: String,
+    condition: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfRelease {
     service: String,
     state: &'static str,
@@ -212,8 +218,13 @@ fn services(registry: &mut Registry, rows: &[ServiceRow]) {
         "1 for the state that a service's newest release is in",
         None,
     );
+    let conditions = gauge(registry, "service_condition", "1 while a condition of a service is true", None);
     for row in rows {
         let service = row.service.spec.name.clone();
+        for condition in &row.conditions.0 {
+            let labels = OfCondition { service: service.clone(), condition: condition.kind.to_string() };
+            conditions.get_or_create(&labels).set(row.conditions.holds(condition.kind).into());
+        }
         let labels = OfService { service: service.clone() };
         wanted.get_or_create(&labels).set(row.wanted.into());
         running.get_or_create(&labels).set(row.running.into());

@@ -286,8 +286,7 @@ impl Seen {
 
     fn level(&self, kind: SubjectKind, name: &str, service: Option<&ServiceRow>) -> Level {
         match (kind, service) {
-            (_, Some(row)) if row.healthy == 0 && row.wanted > 0 => Level::Down,
-            (_, Some(row)) if row.healthy < row.wanted => Level::Degraded,
+            (_, Some(row)) if let Some(level) = level_of(row) => level,
             (SubjectKind::Node, _) if self.is_down(name, NodeClass::Server) => Level::Degraded,
             (SubjectKind::Manager, _) => Level::Degraded,
             (SubjectKind::Cluster, _) if name == Waiting::RESTORE => Level::Degraded,
@@ -396,9 +395,16 @@ fn line(row: &ServiceRow, mut tasks: Vec<&TaskRow>, nodes: &[NodeView], rights: 
         job: row.service.job.is_some(),
         wanted: row.wanted,
         healthy: row.healthy,
+        level: level_of(row),
         may: allowed(rights, verbs, covers),
         replicas,
     }
+}
+
+/// How bad the service's `Degraded` condition is, if it holds.
+fn level_of(row: &ServiceRow) -> Option<Level> {
+    let is_down = row.conditions.have(ReasonCode::NoReplicaAvailable);
+    row.conditions.is_degraded().then_some(if is_down { Level::Down } else { Level::Degraded })
 }
 
 /// Whether a cron has made it.
@@ -505,7 +511,7 @@ fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> Message 
     }
     let services = || rows.iter().filter(|row| row.service.job.is_none());
     let count = services().count();
-    let serving = services().filter(|row| row.healthy > 0 || row.wanted == 0).count();
+    let serving = services().filter(|row| level_of(row) != Some(Level::Down)).count();
     let serve = match (problems.first(), count) {
         (Some(worst), _) if worst.level < Level::Waits => {
             return message!(About { subject: worst.name }).because(&worst.summary);

@@ -60,7 +60,7 @@ pub use image::{ImageCommand, ImagePush};
 pub use item::{ConfigCommand, ItemCreate, ItemUpdate, SecretCommand};
 pub use job::{CronCommand, CronSet, JobCommand, JobCreate, JobFlags, OnLostArg, OverlapArg, Run};
 pub use maintain::{Maintain, Rebalance};
-pub use object::{Apply, Delete, Diff, Files, Get, OutputArg, ShowValues};
+pub use object::{Apply, Awaited, Delete, Diff, Files, Get, OutputArg, ShowValues, Wait};
 pub use registry::{RegistryCommand, RegistrySet};
 pub use runtime::RuntimeFlags;
 pub use security::{NamespaceArg, SecurityFlags};
@@ -276,6 +276,8 @@ pub enum Command {
     Diff(Diff),
     /// Remove objects of any kind
     Delete(Delete),
+    /// Wait until objects are ready, or have another condition
+    Wait(Wait),
     /// Create, change, look at and remove services
     #[command(subcommand, visible_alias = "services")]
     Service(ServiceCommand),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use model::status::{ConditionStatus, ConditionType};
 
 /// `get`
 #[derive(Debug, Clone, Default, Args)]
@@ -89,6 +90,49 @@ pub struct Apply {
     /// The label of what --prune may delete
     #[arg(long, short = 'l', value_name = "KEY=VALUE", value_parser = declaration::selector, requires = "prune")]
     pub selector: Option<String>,
+}
+
+/// `wait`
+#[derive(Debug, Clone, Args)]
+pub struct Wait {
+    /// A kind such as service, node or volume, and names; or KIND/NAME, several of them
+    #[arg(value_name = "KIND")]
+    pub kind: String,
+    /// Names; without any, all objects of the kind
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Ready, Progressing or Degraded; with =false until it does not hold; or delete
+    #[arg(long = "for", value_name = "CONDITION", default_value = "Ready", value_parser = awaited)]
+    pub awaited: Awaited,
+}
+
+/// What `wait` waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Awaited {
+    /// A condition has this status.
+    Condition(ConditionType, ConditionStatus),
+    /// The object does not exist.
+    Deletion,
+}
+
+/// Also takes kubectl's `condition=Ready`.
+fn awaited(text: &str) -> Result<Awaited, &'static str> {
+    let text = text.to_ascii_lowercase();
+    let text = text.strip_prefix("condition=").unwrap_or(&text);
+    let (kind, status) = text.split_once('=').unwrap_or((text, "true"));
+    let status = match status {
+        "true" => ConditionStatus::True,
+        "false" => ConditionStatus::False,
+        "unknown" => ConditionStatus::Unknown,
+        _ => return Err("a status is true, false or unknown"),
+    };
+    match kind {
+        "ready" => Ok(Awaited::Condition(ConditionType::Ready, status)),
+        "progressing" => Ok(Awaited::Condition(ConditionType::Progressing, status)),
+        "degraded" => Ok(Awaited::Condition(ConditionType::Degraded, status)),
+        _ if text == "delete" => Ok(Awaited::Deletion),
+        _ => Err("write Ready, Progressing, Degraded or delete"),
+    }
 }
 
 /// `delete`

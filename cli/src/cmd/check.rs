@@ -5,6 +5,7 @@ use std::{cmp::Reverse, time::Duration};
 use http::Method;
 use model::{
     cluster::ObjectKind,
+    overview::Level,
     request::{Request, Waiting},
     volume::Volume,
 };
@@ -66,7 +67,7 @@ struct Manager {
 
 #[derive(Debug, Deserialize)]
 struct Problem {
-    level: String,
+    level: Level,
     kind: String,
     name: String,
     summary: String,
@@ -82,6 +83,7 @@ struct Service {
     job: bool,
     wanted: u32,
     healthy: u32,
+    level: Option<Level>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -164,7 +166,7 @@ async fn look(session: &Session, of: &[String], limit: Duration) -> Result<Repor
 impl Overview {
     fn all(&self) -> Report {
         let services = || self.services.iter().filter(|service| !service.job);
-        let serving = services().filter(|service| service.healthy >= service.wanted).count();
+        let serving = services().filter(|service| service.level.is_none()).count();
         let ready = self.nodes.iter().filter(|node| node.state == "ready").count();
         let reachable = self.managers.iter().filter(|manager| manager.reachable).count();
         let performance = vec![
@@ -191,7 +193,7 @@ impl Overview {
                 let service = self.services.iter().find(|row| row.name == name).ok_or_else(absent)?;
                 let Service { wanted, healthy, .. } = service;
                 let said = format!("{healthy} of {wanted} replicas serve");
-                let is_down = *healthy == 0 && *wanted > 0 && !service.job;
+                let is_down = service.level == Some(Level::Down);
                 (is_down, said, vec![format!("replicas={healthy};;;0;{wanted}")])
             }
             "node" => {
@@ -237,7 +239,7 @@ impl Problem {
     fn state(&self) -> State {
         // A leader that can commit nothing is no better than none.
         let stops_changes = self.reasons.iter().any(|reason| reason.stops_changes);
-        if self.level == "down" || stops_changes { State::Critical } else { State::Warning }
+        if self.level == Level::Down || stops_changes { State::Critical } else { State::Warning }
     }
 
     fn text(&self) -> String {
@@ -274,7 +276,7 @@ mod tests {
             "summary": "All 2 services serve", "cut_off": cut_off, "problems": problems,
             "managers": [{ "name": "m1", "reachable": true }, { "name": "m2", "reachable": false }],
             "services": [
-                { "name": "web", "job": false, "wanted": 2, "healthy": 0 },
+                { "name": "web", "job": false, "wanted": 2, "healthy": 0, "level": "down" },
                 { "name": "db", "job": false, "wanted": 1, "healthy": 1 },
             ],
             "nodes": [{ "name": "n1", "state": "ready" }, { "name": "n2", "state": "down" }],

@@ -155,10 +155,7 @@ async fn stay(
     match present(service, image) {
         Present::Already | Present::Other => {
             let (view, index) = wait::view(client, service.id.to_string()).await?;
-            // One that only crashes is running most of the time.
-            let has_failed = service.rollout.as_ref().is_some_and(Rollout::has_gone_past_failures);
-            let is_whole = view.wanted.is_none_or(|all| moved(&view).1 >= all as usize);
-            if flags.detach || (is_whole && !has_failed && !wait::converge::is_between_crashes(&view)) {
+            if flags.detach || view.conditions.is_ready() {
                 wait::converge::unpinned(&view).into_iter().for_each(output::warn);
                 warn_of_skipped(&view);
                 return Ok(finished(session, flags, service, "already"));
@@ -168,7 +165,7 @@ async fn stay(
                 "{}: it has this image, and its replicas are waited for",
                 service.spec.name
             ));
-            let before = service.rollout.clone().filter(|_| !has_failed);
+            let before = service.rollout.clone().filter(|rollout| !rollout.has_gone_past_failures());
             follow(session, client, (service, service.template), (before, false), index, flags).await
         }
         Present::Stopped(why) => Err(stopped(client, service, &why)),
@@ -177,7 +174,7 @@ async fn stay(
             let declared = service.spec.update.canary.as_ref();
             let is_asked = *manual || declared.is_some_and(|canary| canary.promotion == Promotion::Manual);
             // Exit 0 would say that every replica runs it.
-            if !is_asked && service.rollout.as_ref().is_some_and(wait::converge::waits_for_a_person) {
+            if !is_asked && service.rollout.as_ref().is_some_and(|it| it.needs_promotion()) {
                 let message = format!(
                     "{name}: release {number} has this image for its canaries only, until: orchctl deploy promote {name}"
                 );
@@ -254,11 +251,11 @@ async fn follow(
         service.rollout.as_ref().is_some_and(|rollout| rollout.target == number && is_back(rollout));
     let expected =
         Expected { before, rollback: returning, release: true, made: Some(number), ..Expected::default() };
-    let mut targets = [Target { id: service.id, name: service.spec.name.clone(), expected }];
+    let targets = [Target { id: service.id, name: service.spec.name.clone(), expected }];
     let kept = logs::Kept::default();
     let mut progress = Progress::new(flags.quiet || session.global.json);
     let waited = {
-        let waiting = wait::services(client, &mut targets, index, &mut progress);
+        let waiting = wait::services(client, &targets, index, &mut progress);
         let waiting = wait::bounded(client, "the deployment", waiting);
         let keeping = logs::keep(client, service.id, index, kept.clone());
         tokio::pin!(waiting, keeping);
@@ -440,7 +437,7 @@ fn describe(view: &ServiceView) -> String {
             if rollout.message.is_empty() { String::new() } else { format!(": {}", rollout.message) };
         let state = event::rollout(rollout.state);
         lines.push(format!("  {state} for {}{message}", age::since(rollout.since, now)));
-        let is_manual = wait::converge::waits_for_a_person(rollout);
+        let is_manual = rollout.needs_promotion();
         let waits = is_manual && rollout.state == RolloutState::AwaitingPromotion;
         let deadline = rollout.deadline.filter(|at| rollout.state.is_under_way() && !waits && *at > now);
         lines.extend(deadline.map(|at| format!("  ends {} at the latest", age::until(at, now))));

@@ -279,6 +279,7 @@ async fn carry_out(cli: Cli) -> Result<Code, Failure> {
         Command::Apply(apply) => object::apply(&session, apply).await,
         Command::Diff(diff) => object::diff(&session, diff).await.map_err(Failure::of_comparison),
         Command::Delete(delete) => object::delete(&session, delete).await,
+        Command::Wait(wait) => object::wait(&session, wait).await,
         Command::Service(command) => service::run(&session, command).await,
         Command::Stack(command) => stack::run(&session, command).await,
         Command::Deploy(deploy) => deploy::run(&session, *deploy).await,

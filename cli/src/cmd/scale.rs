@@ -16,7 +16,7 @@ use crate::{
     value,
     wait::{
         self, Target,
-        converge::{Expected, awaits_a_person, how_to_promote, is_unheard},
+        converge::{Expected, how_to_promote, is_unheard},
     },
 };
 
@@ -71,7 +71,7 @@ fn targets(texts: &[String]) -> Result<Vec<(Reference, u32)>, Failure> {
 pub async fn finish(
     session: &Session,
     client: &Client,
-    mut targets: Vec<Target>,
+    targets: Vec<Target>,
     index: u64,
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
@@ -79,7 +79,7 @@ pub async fn finish(
         return Ok(detached(session, &targets, index, flags.quiet));
     }
     let mut progress = Progress::new(flags.quiet || session.global.json);
-    let waiting = wait::services(client, &mut targets, index, &mut progress);
+    let waiting = wait::services(client, &targets, index, &mut progress);
     let waited = wait::bounded(client, "the change", waiting).await;
     progress.finish();
     let views = waited?;
@@ -98,7 +98,7 @@ pub async fn finish(
     }
     for view in &views {
         warn_of_skipped(view);
-        if awaits_a_person(&view.service) {
+        if view.service.rollout.as_ref().is_some_and(|it| it.awaits_manual_promotion()) {
             output::note(how_to_promote(&view.service));
         }
         if !session.global.json {
@@ -106,7 +106,9 @@ pub async fn finish(
         }
     }
     if session.global.json {
-        let waits = views.iter().any(|view| awaits_a_person(&view.service));
+        let waits = views
+            .iter()
+            .any(|view| view.service.rollout.as_ref().is_some_and(|it| it.awaits_manual_promotion()));
         let state = if waits { "awaiting-promotion" } else { "converged" };
         let services: Vec<_> = views.iter().map(summary).collect();
         json::print(&serde_json::json!({ "index": index, "state": state, "services": services }));

@@ -1,9 +1,5 @@
-//! Whether a service has become what was declared: a pure judgement of one view.
-//!
-//! Converged means: each wanted slot has a healthy task on the current template, no rollout is under way, and no other
-//! task may still have a container. Tasks on a node that is down are not waited for, because nobody can say when it
-//! returns; the cluster ends them when it does. But a replicated service needs one replica that
-//! can be heard, unless they are on workstations.
+//! Whether a change of a service has arrived. The managers say whether the service is ready, and why
+//! not; this module only decides which of their reasons the command has to wait for.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,20 +8,19 @@ use std::{
 
 use model::{
     id::{NodeId, TaskId},
-    node::{NodeClass, NodeState},
+    node::NodeState,
     registry::{ImageName, tells_registry},
-    request::ServiceView,
+    request::{ServiceView, SlotPhase, SlotStatus},
     service::{
-        ImagePin, Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot,
-        TemplateVersion,
+        ImagePin, Mode, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
         container::{ContainerSpec, PullPolicy},
         job::JobState,
-        task::{DesiredState, Health, Task, TaskState},
+        task::{Health, Task, TaskState},
     },
-    status::ReasonCode,
+    status::{ConditionType, Reason, ReasonCode},
 };
 
-use crate::output::{age, event, progress::Line, rows};
+use crate::output::{event, progress::Line, rows};
 
 /// Failed tasks that are named: a few are enough to see the cause.
 const FAILURES_TOLD: usize = 3;
@@ -33,8 +28,6 @@ const FAILURES_TOLD: usize = 3;
 /// A new service without a health check has to run so long. That shows a wrong command or a missing
 /// variable; the monitor time would be more than all the rest of most deployments.
 const FIRST_WATCH: Duration = Duration::from_millis(300);
-/// Caps the monitor time, which may be hours, for a replica that crashed before the wait began.
-const LONGEST_WATCH: Duration = Duration::from_secs(60);
 
 /// Names of nodes, and whether each is away: down, or without its engine for good.
 pub type Nodes = BTreeMap<NodeId, (String, bool)>;
@@ -46,8 +39,7 @@ pub struct Expected {
     pub before: Option<Rollout>,
     /// The change asks for the previous template: its return is a success.
     pub rollback: bool,
-    /// How many tasks a global service should have.
-    pub global_tasks: u32,
+
     /// A line tells how far the release has come.
     pub release: bool,
     /// The release that the change made or repeats, where a later one must not pass for it.
@@ -124,9 +116,7 @@ impl Watched {
             if task.created >= *updated && task.observed.restarts > 0 {
                 return Some(spec.update.monitor);
             }
-            if has_just_crashed(&view.service, task) {
-                return Some(spec.update.monitor.min(LONGEST_WATCH));
-            }
+
             let is_unchecked = job.is_none() && task.observed.health != Health::Healthy;
             (expected.first && is_unchecked).then(|| spec.update.monitor.min(FIRST_WATCH))
         };
@@ -140,92 +130,26 @@ impl Watched {
     }
 }
 
-/// Whether a service without a rollout has a replica that crashed too lately to count as healthy.
-pub fn is_between_crashes(view: &ServiceView) -> bool {
-    view.tasks.iter().any(|task| task.is_active() && has_just_crashed(&view.service, task))
-}
-
-/// Goes by this machine's clock: if that is wrong, a replica is watched needlessly, or not at all.
-fn has_just_crashed(service: &Service, task: &Task) -> bool {
-    let (time, last) = (service.spec.update.monitor.min(LONGEST_WATCH), task.observed.attempts.last());
-    service.rollout.is_none()
-        && service.job.is_none()
-        && !task.is_repeated(service)
-        && last.is_some_and(|last| last.ran < time && !last.exit.is_from_outside())
-        && task.healthy_since.is_some_and(|since| age::now() < since + time)
-}
-
-/// How far one slot has come.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
-    Working,
-    Done,
-    Failed,
-}
-
-/// Judges a view. Linear in the tasks.
+/// Judges a view, and describes each of its slots.
 pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgement {
     let service = &view.service;
     let ours = service.rollout.as_ref().filter(|rollout| expected.before.as_ref() != Some(*rollout));
-    // Old replicas stay so while a rollout is paused or awaits a person, and where one that is done
-    // has skipped their node or has gone on after their successors failed.
-    let old = match (state_of(service), ours) {
-        (Some(RolloutState::Done), Some(rollout)) if rollout.has_gone_past_failures() => {
-            Some(Standing::Failed)
-        }
-        (Some(RolloutState::Done), _) | (Some(RolloutState::Paused), None) => None,
-        (Some(RolloutState::RolledBack), Some(rollout)) if !rollout.counts_failures() => None,
-        _ if is_standing_still(view, expected) => None,
-        _ => Some(Standing::Working),
-    };
+    let tasks: BTreeMap<TaskId, &Task> = view.tasks.iter().map(|task| (task.id, task)).collect();
     let mut lines: Vec<Line> =
         ours.filter(|_| expected.release).map(|rollout| release_line(service, rollout)).into_iter().collect();
-    let mut main_tasks = BTreeSet::new();
-    let mut slots = Vec::new();
-    let wanted = wanted_slots(view, expected);
-    let mains: Vec<Option<&Task>> = wanted.iter().map(|slot| main_task(view, (*slot)?)).collect();
-    let is_lost = |task: &Task| task.is_active() && is_away(task, nodes);
-    let is_missed =
-        |task: &Task| task.is_active() && service.is_current(task.template) && is_unheard(view, task);
-    let off = || {
-        view.nodes.iter().filter(|node| (node.class, node.state) == (NodeClass::Workstation, NodeState::Down))
-    };
-    // Of a release, the managers say what it means that they cannot reach the nodes.
-    let serves_nowhere = ours.is_none()
-        && mains.iter().all(|task| task.is_some_and(is_missed))
-        && !mains.iter().flatten().all(|task| off().any(|node| Some(node.id) == task.node));
-    // A replica without a place holds no release up, and so no pipeline that has brought it.
-    let fits_nowhere = |task: &Task| {
-        task.is_active()
-            && task.node.is_none()
-            && task.pending.as_ref().is_some_and(|it| !it.filters.is_empty())
-    };
-    let runs_it = |task: &&Task| {
-        task.observed.is_healthy() && service.is_current(task.template) && !is_unheard(view, task)
-    };
-    let has_passed_over =
-        (expected.release && service.is_rolled_out()) && mains.iter().flatten().any(runs_it);
-    for (slot, task) in wanted.into_iter().zip(mains) {
-        main_tasks.extend(task.map(|task| task.id));
-        // With start-first, the old replica stays beside a successor that has failed.
-        let is_kept =
-            |it: &&Task| Some(it.slot) == slot && it.is_active() && !service.is_current(it.template);
-        let kept = (old == Some(Standing::Failed)).then(|| view.tasks.iter().find(is_kept)).flatten();
-        main_tasks.extend(kept.map(|task| task.id));
-        // Beside one that routers saw fail it stays through later changes too.
-        if state_of(service) == Some(RolloutState::Done) && task.is_some_and(|it| it.faulted.is_some()) {
-            main_tasks.extend(view.tasks.iter().find(is_kept).map(|it| it.id));
-        }
-        let standing = match task {
-            Some(task) if service.spec.mode == Mode::Global && is_away(task, nodes) => Standing::Done,
-            Some(_) if kept.is_some() => Standing::Failed,
-            Some(task) if has_passed_over && fits_nowhere(task) => Standing::Done,
-            Some(task) if !serves_nowhere => standing(task, service, old),
-            _ => Standing::Working,
+    let is_unreachable = ours.is_none() && view.conditions.have(ReasonCode::ReplicasUnreachable);
+    for SlotStatus { slot, task, phase } in &view.slots {
+        let task = task.and_then(|id| tasks.get(&id).copied());
+        let done = match phase {
+            SlotPhase::Ready => !is_unreachable,
+            SlotPhase::Unplaceable => expected.release,
+            SlotPhase::Outdated => {
+                expected.replicas.is_some() && view.conditions.have(ReasonCode::RolloutOnHold)
+            }
+            _ => false,
         };
-        slots.push(standing);
-        let mut line = slot_line(service, slot, task, standing, nodes);
-        if task.is_some_and(|task| is_unheard(view, task) && !is_lost(task)) {
+        let mut line = slot_line(service, *slot, task, done, nodes);
+        if task.is_some_and(|task| is_unheard(view, task) && !(task.is_active() && is_away(task, nodes))) {
             line.text.push_str("; the engine of its node does not answer");
         }
         let behind = task.filter(|task| !service.is_current(task.template) && !service.overrides_freezes());
@@ -235,16 +159,33 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         }
         lines.push(line);
     }
-    // What stands by for a rollback stays for a while: nobody waits for its end.
-    let leftovers = view.tasks.iter().filter(|task| task.may_have_container() && !task.stands_by());
-    let leftovers = leftovers.filter(|task| !main_tasks.contains(&task.id) && !is_away(task, nodes));
-    let leftovers: Vec<&Task> = leftovers.collect();
     let standby = view.tasks.iter().filter(|task| task.stands_by() && expected.release);
-    for task in leftovers.iter().copied().chain(standby) {
+    for task in view.surplus.iter().filter_map(|id| tasks.get(id).copied()).chain(standby) {
         let label = format!("{} ({})", event::task_name(&service.spec.name, task.slot), task.id);
         lines.push(Line { label, text: task_text(task, nodes), done: task.stands_by() });
     }
-    Judgement { verdict: verdict(view, expected, ours, &slots, leftovers.is_empty(), nodes), lines }
+    Judgement { verdict: verdict(view, expected, ours, nodes), lines }
+}
+
+/// Whether a reason for which the service is not ready keeps the command waiting. `is_own_rollout`: the
+/// change has begun the service's rollout.
+fn is_awaited(reason: &Reason, expected: &Expected, is_own_rollout: bool) -> bool {
+    match reason {
+        // The change was of the count alone.
+        Reason::RolloutOnHold { .. } => expected.replicas.is_none(),
+        // A replica without a place holds no release up, and so no pipeline that has brought it.
+        Reason::ReplicasUnplaceable { .. } => !expected.release,
+        // For a release, the managers decide what it means that they cannot reach the nodes.
+        Reason::ReplicasUnreachable { .. } => !is_own_rollout,
+        // Waiting changes nothing about these.
+        Reason::ReleasePaused { .. }
+        | Reason::PromotionAwaited { .. }
+        | Reason::ReplicasHaveFailed { .. }
+        | Reason::ReplicasLeftBehind { .. }
+        | Reason::JobHasFailed { .. }
+        | Reason::JobIsRunning { .. } => false,
+        _ => true,
+    }
 }
 
 /// How far a job has come: a line for each of its slots that has begun, and one for all.
@@ -260,9 +201,7 @@ pub fn job(view: &ServiceView, nodes: &Nodes) -> Vec<Line> {
     };
     let mut lines = vec![Line { label: service.spec.name.clone(), text: of, done: false }];
     lines.extend(mains.into_iter().map(|(slot, task)| {
-        let standing =
-            if task.observed.state == TaskState::Completed { Standing::Done } else { Standing::Working };
-        slot_line(service, Some(slot), Some(task), standing, nodes)
+        slot_line(service, Some(slot), Some(task), task.observed.state == TaskState::Completed, nodes)
     }));
     lines
 }
@@ -278,17 +217,10 @@ pub fn how_to_end_pause(service: &str) -> String {
     format!("\nmend it and: orchctl deploy resume {service}; or: orchctl service rollback {service}")
 }
 
-fn verdict(
-    view: &ServiceView,
-    expected: &Expected,
-    ours: Option<&Rollout>,
-    slots: &[Standing],
-    no_leftovers: bool,
-    nodes: &Nodes,
-) -> Verdict {
+fn verdict(view: &ServiceView, expected: &Expected, ours: Option<&Rollout>, nodes: &Nodes) -> Verdict {
     // Its tasks do not show it where its deadline or a drain has ended them.
     if let Some(job) = view.service.job.as_ref().filter(|job| job.state == JobState::Failed)
-        && !slots.contains(&Standing::Failed)
+        && !view.conditions.have(ReasonCode::ReplicasHaveFailed)
     {
         return Verdict::Failed(format!("job {} has failed: {}", view.service.spec.name, job.message));
     }
@@ -319,29 +251,24 @@ fn verdict(
             return Verdict::RolledBack(failure(view, rollout, nodes));
         }
         // A person decides: there is nothing to wait for until then.
-        Some((RolloutState::AwaitingPromotion, rollout)) if waits_for_a_person(rollout) => {
+        Some((RolloutState::AwaitingPromotion, rollout)) if rollout.needs_promotion() => {
             return Verdict::Converged;
         }
         _ => {}
     }
     // Only a person ends these waits.
-    let is_held = |task: &&Task| {
-        let lacks_home =
-            task.pending.as_ref().is_some_and(|reason| reason.message.has(ReasonCode::HomeUnknown));
-        (task.is_held_since_restore() || (lacks_home && task.is_active()))
-            && view.service.is_current(task.template)
-    };
-    if let Some(held) = view.tasks.iter().find(is_held).filter(|_| !view.service.is_rolling()) {
+    let held = view.slots.iter().find(|slot| slot.phase == SlotPhase::Held).and_then(|slot| slot.task);
+    if let Some(held) = view.tasks.iter().find(|task| Some(task.id) == held) {
         let name = event::task_name(&view.service.spec.name, held.slot);
         return Verdict::Held(format!("{name}: {}", task_text(held, nodes)));
     }
-    if (view.service.is_rolling() && !is_standing_still(view, expected))
-        || !no_leftovers
-        || slots.contains(&Standing::Working)
-    {
+    let Some(ready) = view.conditions.get(ConditionType::Ready) else { return Verdict::Working };
+    if ready.message.reasons().into_iter().any(|reason| is_awaited(reason, expected, ours.is_some())) {
         return Verdict::Working;
     }
-    if slots.contains(&Standing::Failed) {
+    if ready.message.has(ReasonCode::ReplicasHaveFailed)
+        || (ours.is_some() && ready.message.has(ReasonCode::ReplicasLeftBehind))
+    {
         let told = ours
             .filter(|rollout| rollout.has_gone_past_failures())
             .map(|rollout| rollout.message.to_string());
@@ -383,29 +310,6 @@ pub fn unpinned(view: &ServiceView) -> Option<String> {
     })
 }
 
-/// Whether its canaries are good, and nothing moves until somebody promotes them.
-pub fn awaits_a_person(service: &Service) -> bool {
-    let awaits =
-        |rollout: &Rollout| rollout.state == RolloutState::AwaitingPromotion && waits_for_a_person(rollout);
-    service.rollout.as_ref().is_some_and(awaits)
-}
-
-/// Whether a release that is under way is not waited for: it waits for a person, or the change was
-/// of the count alone and the release waits for its canaries' time or for the end of a freeze.
-fn is_standing_still(ServiceView { service, tasks, nodes, .. }: &ServiceView, expected: &Expected) -> bool {
-    let is_frozen = |task: &Task| nodes.iter().any(|node| node.frozen && task.node == Some(node.id));
-    let waits_for_freeze = || {
-        let mut behind =
-            tasks.iter().filter(|task| task.is_active() && !service.is_current(task.template)).peekable();
-        service.is_rolling()
-            && !service.overrides_freezes()
-            && behind.peek().is_some()
-            && behind.all(is_frozen)
-    };
-    let soaks = state_of(service) == Some(RolloutState::AwaitingPromotion);
-    awaits_a_person(service) || (expected.replicas.is_some() && (soaks || waits_for_freeze()))
-}
-
 /// What a person is told then.
 pub fn how_to_promote(service: &Service) -> String {
     let (name, number) = (&service.spec.name, service.template.0);
@@ -416,15 +320,10 @@ pub fn how_to_promote(service: &Service) -> String {
     format!("{name}: {canaries}; the others follow on: orchctl deploy promote {name}")
 }
 
-/// Whether its canaries hold the other replicas back until somebody promotes them.
-pub fn waits_for_a_person(rollout: &Rollout) -> bool {
-    rollout.holding().is_some_and(|canary| canary.promotion == Promotion::Manual)
-}
-
 fn release_line(service: &Service, rollout: &Rollout) -> Line {
     let label = format!("{} release {}", service.spec.name, rollout.target.0);
     let mut text = match rollout.holding() {
-        Some(canary) if rollout.state == RolloutState::AwaitingPromotion && !waits_for_a_person(rollout) => {
+        Some(canary) if rollout.state == RolloutState::AwaitingPromotion && !rollout.needs_promotion() => {
             format!("watching its canaries for {}", crate::value::duration_text(canary.soak))
         }
         _ => event::rollout(rollout.state).to_owned(),
@@ -437,48 +336,6 @@ fn release_line(service: &Service, rollout: &Rollout) -> Line {
     }
     let done = matches!(rollout.state, RolloutState::Done | RolloutState::RolledBack);
     Line { label, text, done }
-}
-
-fn state_of(service: &Service) -> Option<RolloutState> {
-    service.rollout.as_ref().map(|rollout| rollout.state)
-}
-
-/// The slots that must be filled; `None` for a task of a global service that does not exist yet.
-fn wanted_slots(view: &ServiceView, expected: &Expected) -> Vec<Option<Slot>> {
-    match view.service.spec.mode {
-        Mode::Replicated(_) => view.service.slots().map(|number| Some(Slot::Replica(number))).collect(),
-        Mode::Global => {
-            // The hook of a release is no task of a node.
-            let wanted = view.tasks.iter().filter(|task| task.slot != Slot::HOOK);
-            let wanted = wanted.filter(|task| task.desired == DesiredState::Running);
-            let mut slots: Vec<Option<Slot>> =
-                wanted.map(|task| task.slot).collect::<BTreeSet<_>>().into_iter().map(Some).collect();
-            slots.resize(slots.len().max(expected.global_tasks as usize), None);
-            slots
-        }
-    }
-}
-
-/// The task that stands for a slot: wanted before unwanted, newer template before older.
-fn main_task(view: &ServiceView, slot: Slot) -> Option<&Task> {
-    let tasks = view.tasks.iter().filter(|task| task.slot == slot && task.desired == DesiredState::Running);
-    tasks.max_by_key(|task| (task.is_active(), task.template, task.created))
-}
-
-/// `old`: that of a task with an older template; `None`: as any other's.
-fn standing(task: &Task, service: &Service, old: Option<Standing>) -> Standing {
-    if let Some(standing) = old.filter(|_| !service.is_current(task.template)) {
-        return standing;
-    }
-    match task.observed.state {
-        TaskState::Completed => Standing::Done,
-        TaskState::Restarting if task.is_repeated(service) => Standing::Done,
-        TaskState::Failed => Standing::Failed,
-        // Its rollout has counted it as failed, and is over.
-        TaskState::CrashLoop if old == Some(Standing::Failed) => Standing::Failed,
-        _ if task.observed.is_healthy() => Standing::Done,
-        _ => Standing::Working,
-    }
 }
 
 /// Whether what a task has reported last says nothing: its node is down, or without its engine.
@@ -495,21 +352,7 @@ pub fn moved(view: &ServiceView) -> (usize, usize) {
     moved.fold((0, 0), |(there, good), task| (there + 1, good + usize::from(is_good(task))))
 }
 
-/// Whether a replica that scaling down has taken away still runs or stops, as far as one can hear.
-pub fn is_scaling_down(view: &ServiceView) -> bool {
-    let is_surplus = |slot| matches!(slot, Slot::Replica(number) if view.service.rank(number).is_none());
-    let mut surplus = view.tasks.iter().filter(|task| task.slot != Slot::HOOK && is_surplus(task.slot));
-    view.service.job.is_none()
-        && surplus.any(|task| task.may_have_container() && !task.stands_by() && !is_unheard(view, task))
-}
-
-fn slot_line(
-    service: &Service,
-    slot: Option<Slot>,
-    task: Option<&Task>,
-    standing: Standing,
-    nodes: &Nodes,
-) -> Line {
+fn slot_line(service: &Service, slot: Option<Slot>, task: Option<&Task>, done: bool, nodes: &Nodes) -> Line {
     let name = &service.spec.name;
     let label = match slot {
         Some(Slot::Replica(_)) | None => {
@@ -521,7 +364,7 @@ fn slot_line(
     if task.is_some_and(|task| !service.is_current(task.template)) {
         text.push_str(" (old)");
     }
-    Line { label, text, done: standing == Standing::Done }
+    Line { label, text, done }
 }
 
 fn task_text(task: &Task, nodes: &Nodes) -> String {

@@ -24,7 +24,7 @@ use model::{
     printable::on_one_line,
     request::{EndpointsView, ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::{
-        Mode, Service, Slot,
+        Rollout, Service, Slot,
         cron::{Cron, CronSpec},
         task::Task,
     },
@@ -162,7 +162,7 @@ fn show(client: &Client, progress: &mut Progress, lines: &[Line]) {
 /// Exit 3 when a rollout failed, 1 when tasks ended for good, and those of the calls.
 pub async fn services(
     client: &Client,
-    targets: &mut [Target],
+    targets: &[Target],
     index: u64,
     progress: &mut Progress,
 ) -> Result<Vec<ServiceView>, Failure> {
@@ -175,13 +175,11 @@ pub async fn services(
         let mut lines = Vec::new();
         let mut verdicts = Vec::new();
         let (mut seen, mut steady) = (u64::MAX, None);
-        for target in targets.iter_mut() {
+        for target in targets {
             let (view, at) = get(client, target).await?;
             seen = seen.min(at);
             refresh_nodes(&mut nodes, &view);
-            if view.service.spec.mode == Mode::Global {
-                target.expected.global_tasks = view.wanted.unwrap_or_default();
-            }
+
             let Judgement { verdict, lines: more } = converge::judge(&view, &target.expected, &nodes);
             steady = steady.max(watched.until(&view, &target.expected, Instant::now()));
             if let Some(warning) = converge::unpinned(&view).filter(|_| warned.insert(target.id)) {
@@ -211,7 +209,8 @@ pub async fn services(
 /// Those of the calls.
 pub async fn idle(client: &Client, id: ServiceId, index: u64, or_held: bool) -> Result<(), Failure> {
     let is_idle = |ServiceView { service, .. }: &ServiceView| {
-        !service.is_rolling() || (or_held && converge::awaits_a_person(service))
+        !service.is_rolling()
+            || (or_held && service.rollout.as_ref().is_some_and(Rollout::awaits_manual_promotion))
     };
     service(client, id, index, is_idle).await
 }
@@ -412,7 +411,7 @@ pub async fn removal(
                         seen = seen.min(at);
                         left += 1;
                         refresh_nodes(&mut nodes, &view);
-                        lines.extend(converge::judge(&emptied(view), &Expected::default(), &nodes).lines);
+                        lines.extend(converge::judge(&view, &Expected::default(), &nodes).lines);
                     }
                     Err(failure) if failure.api == Some(ErrorCode::NotFound) => {}
                     Err(failure) => return Err(failure),
@@ -684,14 +683,6 @@ fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
 
 /// Begins the last line of a failure, which names what was still being waited for.
 pub const UNFINISHED: &str = "not finished at that moment: ";
-
-/// The same view with no replica wanted, so that every task that is left shows.
-fn emptied(mut view: ServiceView) -> ServiceView {
-    let mut spec = (*view.service.spec).clone();
-    spec.mode = Mode::Replicated(0);
-    view.service.spec = spec.into();
-    view
-}
 
 /// Adds the names and states of the view's nodes.
 pub fn refresh_nodes(nodes: &mut Nodes, view: &ServiceView) {

@@ -136,6 +136,9 @@ pub struct Row {
     pub wanted: u32,
     /// Replicas that serve.
     pub healthy: u32,
+    /// `down` or `degraded` while the service's `Degraded` condition holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<Level>,
     /// What the caller may do with it.
     pub may: Vec<Verb>,
     /// Each of them.

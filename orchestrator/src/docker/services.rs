@@ -87,7 +87,9 @@ impl Outdated {
         let ended_well = |task: &Task| task.observed.attempts.last().is_some_and(|it| it.exit.code == 0);
         let resting =
             active.clone().filter(|it| it.observed.state == TaskState::Restarting && ended_well(it));
-        let is_short = |row: &ServiceRow| row.healthy as usize + resting.count() < row.wanted as usize;
+        let is_short = |row: &ServiceRow| {
+            row.conditions.is_degraded() && row.healthy as usize + resting.count() < row.wanted as usize
+        };
         let crashes = active.clone().any(|task| task.failing_since.is_some() && !ended_well(task));
         let mut all = self.0.lock().await;
         all.retain(|id, _| *id != service.id && rows.iter().any(|row| row.service.id == *id));

@@ -173,7 +173,7 @@ impl Kind {
         if !matches!(self.is, Is::Object(ObjectKind::Registry | ObjectKind::Issuer)) {
             return;
         }
-        ["by", "set", "said", "services"].iter().for_each(|shown| _ = fields.remove(*shown));
+        ["by", "set", "said", "services", "conditions"].iter().for_each(|shown| _ = fields.remove(*shown));
         // A login is shown without its secret; sent back like that, it stays as it is.
         let login = fields.get("login").filter(|_| self.is == Is::Object(ObjectKind::Registry)).cloned();
         if let Some(login) = login.filter(|login| serde_json::from_value::<Login>(login.clone()).is_err())

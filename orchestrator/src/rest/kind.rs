@@ -181,15 +181,17 @@ impl Kind {
 
     /// Every item of the answer to [`Kind::list`], by name.
     pub fn items(&self, answer: Response) -> Result<Vec<Value>, Refusal> {
-        let is_declared = matches!(answer, Response::Declared(_));
         // An answer is its kind with the list.
-        let Ok(Value::Object(answer)) = serde_json::to_value(answer) else { return Err(unexpected().into()) };
-        let Some(Value::Array(mut items)) = answer.into_iter().next().map(|(_, items)| items) else {
+        let Ok(Value::Object(tree)) = serde_json::to_value(&answer) else { return Err(unexpected().into()) };
+        let Some(Value::Array(mut items)) = tree.into_iter().next().map(|(_, items)| items) else {
             return Err(unexpected().into());
         };
-        // Their declarations say their kind as well.
-        for item in items.iter_mut().filter(|_| is_declared) {
-            item["spec"] = item["spec"][self.word].take();
+        for (position, item) in items.iter_mut().enumerate() {
+            item["conditions"] = json!(answer.conditions(position));
+            // Their declarations say their kind as well.
+            if matches!(answer, Response::Declared(_)) {
+                item["spec"] = item["spec"][self.word].take();
+            }
         }
         items.sort_by_cached_key(|item| self.place(item));
         Ok(items)

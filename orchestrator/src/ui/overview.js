@@ -105,7 +105,7 @@ function places({ services, nodes }) {
       : all.length > MOST_NODES || services.length > MOST_SERVICES ? list(services, nodes) : grid(services, all));
 }
 
-export const serve = ({ healthy, wanted }) => ({ class: `serve ${healthy < wanted ? "few" : ""}` });
+export const serve = ({ level }) => ({ class: `serve ${level ? "few" : ""}` });
 
 function grid(services, nodes) {
   return h("div.scroll", { tabindex: 0, role: "region", "aria-labelledby": "places" }, h("table.grid", { class: nodes.length > FLAT ? "upright" : "" },

@@ -28,7 +28,7 @@ function draw({ of: name, seen, parts = [] }) {
   });
   return [
     h("h1", {}, name, " ", h("small", {}, "stack")),
-    h("p.lead", {}, !own.length ? "It has no services." : own.every((row) => row.healthy >= row.wanted) ? "All of it serves." : "Not all of it serves."),
+    h("p.lead", {}, !own.length ? "It has no services." : own.every((row) => !row.level) ? "All of it serves." : "Not all of it serves."),
     h("p", {}, h("code", {}, `orchctl stack rollback ${name}`), " returns all of it to what it was before the last deployment."),
     table(["Service", "Serve", "Image", "Last release"], rows),
     h("dl", {}, KINDS.map((kind, at) => parts[at]?.length > 0 && h("div", {}, h("dt", {}, kind[0].toUpperCase() + kind.slice(1)), h("dd", {}, parts[at].join(", "))))),

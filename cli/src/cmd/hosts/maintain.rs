@@ -419,7 +419,7 @@ impl Maintenance<'_> {
     /// and go.
     async fn services(&self, well: bool) -> Result<BTreeSet<String>, Failure> {
         let rows: Vec<ServiceRow> = self.client.ask(Request::ListServices).await?;
-        let fits = |row: &&ServiceRow| row.service.job.is_none() && (row.healthy >= row.wanted) == well;
+        let fits = |row: &&ServiceRow| row.service.job.is_none() && row.conditions.is_degraded() != well;
         Ok(rows.iter().filter(fits).map(|row| row.service.spec.name.clone()).collect())
     }
 

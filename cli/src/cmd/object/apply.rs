@@ -97,18 +97,8 @@ async fn make_true(
                 if apply.wait && kind.kind == "service" {
                     // A command that is repeated has arrived no more than the first.
                     let (view, _) = wait::view(&client, document.name.clone()).await?;
-                    let healthy = wait::converge::moved(&view).1;
-                    let lacks =
-                        view.service.job.is_none() && view.wanted.is_some_and(|all| healthy < all as usize);
-                    let shrinks = wait::converge::is_scaling_down(&view);
-                    let crashes = wait::converge::is_between_crashes(&view);
-                    let before = view.service.rollout;
-                    if lacks
-                        || shrinks
-                        || crashes
-                        || before.as_ref().is_some_and(|it| it.state.is_open() || it.has_gone_past_failures())
-                    {
-                        awaited.push((document.name.clone(), Expected::again(before)));
+                    if !view.conditions.is_ready() {
+                        awaited.push((document.name.clone(), Expected::again(view.service.rollout)));
                     }
                 }
                 told.change.as_str()
@@ -266,7 +256,7 @@ async fn arrival(
         return Ok(());
     }
     let mut progress = Progress::new(session.global.json);
-    let waiting = wait::services(client, &mut targets, since, &mut progress);
+    let waiting = wait::services(client, &targets, since, &mut progress);
     let waited = wait::bounded(client, "the change", waiting).await;
     progress.finish();
     waited.map(drop)
@@ -377,6 +367,7 @@ async fn plan<'a>(
     kinds: &'a [Kind],
     documents: Vec<Document>,
 ) -> Result<Vec<Step<'a>>, Failure> {
+    let documents = super::export::fit(client, kinds, documents).await?;
     let mounts = mounts(&documents);
     let mut steps: Vec<(usize, Document)> = Vec::new();
     for document in documents {

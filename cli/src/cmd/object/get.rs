@@ -46,6 +46,16 @@ pub async fn get(session: &Session, get: Get) -> Result<Code, Failure> {
             }
         }
     }
+    if first == "all" && output != OutputArg::Name {
+        super::export::mark_nodes(&mut documents);
+        if let Some(names) = super::export::needed_values(documents.iter()) {
+            let note = format!("Secret values are not exported. Another cluster needs those of: {names}");
+            if matches!(output, OutputArg::Yaml | OutputArg::Toml) {
+                output::print(format!("# {note}"));
+            }
+            output::note(note);
+        }
+    }
     match (output, &documents[..]) {
         (OutputArg::Name, all) => {
             all.iter().for_each(|document| output::print(format!("{}/{}", document.kind, document.name)));

@@ -5,7 +5,9 @@
 
 mod apply;
 mod delete;
+mod export;
 mod get;
+mod wait;
 
 use http::{Method, StatusCode};
 use serde::Deserialize;
@@ -14,6 +16,7 @@ use serde_json::Value;
 pub use apply::{apply, diff};
 pub use delete::delete;
 pub use get::get;
+pub use wait::wait;
 
 use crate::{
     client::Client,

@@ -47,7 +47,7 @@ use crate::{
     output::{self, progress::Progress},
     wait::{
         self, Target,
-        converge::{Expected, is_between_crashes, is_scaling_down, unpinned},
+        converge::{Expected, unpinned},
     },
 };
 
@@ -327,7 +327,9 @@ async fn restless(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> 
     for service in plan.services.iter().filter(|service| service.change == Change::Same) {
         let seen = if_there(wait::view(client, service.name.clone()).await)?;
         let Some((view, _)) = seen else { continue };
-        if is_scaling_down(&view) || is_between_crashes(&view) {
+        if view.conditions.have(ReasonCode::TasksStopping)
+            || view.conditions.have(ReasonCode::ReplicaJustCrashed)
+        {
             names.push(service.name.clone());
         } else {
             // Nothing has waited for a replica that a drain has moved, or for a workstation's.
@@ -440,15 +442,14 @@ fn gives_volume(giver: &str, taker: &ServicePlan, plan: &Plan, present: &Present
 async fn await_services(
     session: &Session,
     client: &Client,
-    mut targets: Vec<Target>,
+    targets: Vec<Target>,
     index: u64,
     flags: &WaitFlags,
 ) -> Result<(), Failure> {
     let Some(Target { name, .. }) = targets.first() else { return Ok(()) };
     let what = format!("service {name}, after which the rest has to be deployed again,");
     let mut progress = Progress::new(flags.quiet || session.global.json);
-    let waited =
-        wait::bounded(client, &what, wait::services(client, &mut targets, index, &mut progress)).await;
+    let waited = wait::bounded(client, &what, wait::services(client, &targets, index, &mut progress)).await;
     progress.finish();
     waited.map(drop)
 }

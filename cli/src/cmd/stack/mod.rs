@@ -226,7 +226,7 @@ fn is_settled(row: &ServiceRow) -> bool {
     match (&row.service.job, &row.service.rollout) {
         (Some(job), _) => job.is_over(),
         (None, Some(rollout)) if rollout.state.is_open() || rollout.has_gone_past_failures() => false,
-        (None, _) => row.healthy >= row.wanted,
+        (None, _) => !row.conditions.is_degraded(),
     }
 }
 
@@ -266,7 +266,7 @@ async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
             let (services, healthy) = stacks.entry(stack).or_default();
             *services += 1;
             let has_failed = row.service.job.as_ref().is_some_and(|job| job.state == JobState::Failed);
-            *healthy += usize::from(row.healthy >= row.wanted && !has_failed);
+            *healthy += usize::from(!row.conditions.is_degraded() && !has_failed);
         }
     }
     let values: Vec<_> = stacks

@@ -93,9 +93,9 @@ pub(super) struct Return {
 
 impl Return {
     /// Waits until they are back, or warns.
-    pub(super) async fn wait(mut self, session: &Session, client: &Client, flags: &WaitFlags) {
+    pub(super) async fn wait(self, session: &Session, client: &Client, flags: &WaitFlags) {
         let mut progress = Progress::new(flags.quiet || session.global.json);
-        let waiting = wait::services(client, &mut self.targets, self.index, &mut progress);
+        let waiting = wait::services(client, &self.targets, self.index, &mut progress);
         let waited = wait::bounded(client, "the return", waiting).await;
         progress.finish();
         if let Err(failure) = waited {

@@ -64,10 +64,10 @@ pub fn lines(seen: &Seen, filter: &str) -> Vec<Line> {
     let mut table = Table::new(["SERVICE", "SERVE", "REQUESTS", "95 % WITHIN", "ERRORS", "30 MINUTES", "ON"]);
     services.iter().for_each(|row| table.row(service_row(row, seen.traffic.as_ref())));
     let looks = services.iter().map(|row| {
-        let look = match row.healthy {
-            healthy if healthy >= row.wanted => Look::Plain,
-            0 => Look::Bad,
-            _ => Look::Warn,
+        let look = match row.level {
+            None => Look::Plain,
+            Some(Level::Down) => Look::Bad,
+            Some(_) => Look::Warn,
         };
         (Some(&*row.name), look)
     });

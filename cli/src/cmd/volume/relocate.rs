@@ -190,11 +190,11 @@ async fn starts(client: &Client, name: &str, moved: &VolumeMove) -> Result<(), F
         name: row.service.spec.name.clone(),
         expected: Expected { before: row.service.rollout.clone(), ..Expected::default() },
     };
-    let mut targets: Vec<Target> = rows.iter().filter(is_user).map(target).collect();
+    let targets: Vec<Target> = rows.iter().filter(is_user).map(target).collect();
     // Asked now: after a wait that took all the time there is none left for it.
     let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
     let mut progress = Progress::new(true);
-    let waiting = wait::services(client, &mut targets, index, &mut progress);
+    let waiting = wait::services(client, &targets, index, &mut progress);
     let started = wait::bounded(client, "the start of its services", waiting).await;
     if started.is_err() {
         // Some of them may have written there already: only a person can give that up.

@@ -19,7 +19,7 @@ use model::{
         Mode, Service,
         task::{DesiredState, Task, TaskState},
     },
-    status::Message,
+    status::{Conditions, Message, convergence::Replicas},
     time::ClusterTime,
     traffic::network::Network,
 };
@@ -66,6 +66,14 @@ pub(crate) enum Question {
     Explain { reference: Reference, failed: Vec<Message>, stalled: Option<Message> },
 }
 
+/// The replicas of a service, as [`ServiceRow`] counts them.
+struct Counts {
+    healthy: u32,
+    running: u32,
+    wanted: u32,
+    completed: u32,
+}
+
 impl Listing {
     /// The answer, as of when the listing was made. Linear in the tasks that it is about.
     ///
@@ -94,9 +102,9 @@ impl Listing {
             }
             Question::Status { status, unanswered } => {
                 let mut status = status.clone()?;
-                let rows = self.service_rows();
-                status.tasks_running =
-                    rows.fold((0, 0), |sum, row| (sum.0 + row.running, sum.1 + row.wanted));
+                let down = self.down_nodes();
+                let counts = store.services().map(|service| self.counts(service, &down));
+                status.tasks_running = counts.fold((0, 0), |sum, it| (sum.0 + it.running, sum.1 + it.wanted));
                 status.waiting.splice(..0, control::waiting(store));
                 status.waiting.extend(policy_waiting(store, self.last_entry));
                 status.waiting.extend_from_slice(unanswered);
@@ -124,9 +132,55 @@ impl Listing {
     }
 
     fn service_rows(&self) -> impl Iterator<Item = ServiceRow> {
-        let down = self.store.nodes().filter(|node| !node.has_current_reports());
-        let down: BTreeMap<NodeId, &Node> = down.map(|node| (node.id, node)).collect();
-        self.store.services().map(move |service| self.service_row(service, &down))
+        let (store, down) = (&self.store, self.down_nodes());
+        let nodes = store.nodes().map(|node| self.task_node(node));
+        let troubled = nodes.filter(|node| {
+            node.state == NodeState::Down || node.engine_down || node.engine_lost || node.frozen
+        });
+        let troubled: BTreeMap<NodeId, TaskNode> = troubled.map(|node| (node.id, node)).collect();
+        store.services().map(move |service| {
+            let Counts { healthy, running, wanted, completed } = self.counts(service, &down);
+            let replicas = Replicas {
+                service,
+                tasks: store.tasks_of_service(service.id).collect(),
+                nodes: &troubled,
+                global_tasks: wanted,
+                serving: (healthy, wanted),
+                now: store.time(),
+            };
+            // A list leaves out the history, which is most of a service's size.
+            let service = Service {
+                releases: Vec::new(),
+                templates: BTreeMap::new(),
+                previous: None,
+                ..service.clone()
+            };
+            ServiceRow {
+                service,
+                healthy,
+                running,
+                wanted,
+                completed,
+                conditions: replicas.judge().conditions,
+            }
+        })
+    }
+
+    /// The nodes whose last reports say nothing.
+    fn down_nodes(&self) -> BTreeMap<NodeId, &Node> {
+        self.store.nodes().filter(|node| !node.has_current_reports()).map(|node| (node.id, node)).collect()
+    }
+
+    fn task_node(&self, node: &Node) -> TaskNode {
+        TaskNode {
+            id: node.id,
+            name: node.facts.hostname.clone(),
+            state: node.state,
+            engine_lost: node.facts.engine_lost,
+            engine_down: !node.facts.engine_ok,
+            class: node.spec.class,
+            frozen: self.store.freeze_of(node.id, self.store.time()).is_some(),
+        }
     }
 
     fn service_view(&self, service: &Service) -> ServiceView {
@@ -134,26 +188,23 @@ impl Listing {
         let counts = |task: &&Task| task.is_active() || control::is_given_up(&self.store, service, task);
         let active = self.store.replicas_of_service(service.id).filter(counts).count();
         let nodes: BTreeSet<_> = tasks.iter().filter_map(|task| task.node).collect();
-        let now = self.store.time();
-        let nodes = nodes.into_iter().filter_map(|id| self.store.node(id)).map(|node| TaskNode {
-            id: node.id,
-            name: node.facts.hostname.clone(),
-            state: node.state,
-            engine_lost: node.facts.engine_lost,
-            engine_down: !node.facts.engine_ok,
-            class: node.spec.class,
-            frozen: self.store.freeze_of(node.id, now).is_some(),
-        });
-        ServiceView {
-            nodes: nodes.collect(),
+        let nodes = || nodes.iter().filter_map(|id| self.store.node(*id));
+        let down = nodes().filter(|node| !node.has_current_reports()).map(|node| (node.id, node)).collect();
+        let counts = self.counts(service, &down);
+        let view = ServiceView {
+            nodes: nodes().map(|node| self.task_node(node)).collect(),
             wanted: Some(wanted(&self.store, service, to_u32(active))),
             service: service.clone(),
             tasks,
-        }
+            conditions: Conditions::default(),
+            slots: Vec::new(),
+            surplus: Vec::new(),
+        };
+        view.judged((counts.healthy, counts.wanted), self.store.time())
     }
 
     /// What a node said last does not count if it is `down`, or its engine is.
-    fn service_row(&self, service: &Service, down: &BTreeMap<NodeId, &Node>) -> ServiceRow {
+    fn counts(&self, service: &Service, down: &BTreeMap<NodeId, &Node>) -> Counts {
         let [mut active, mut healthy, mut running, mut completed] = [0; 4];
         for task in self.store.replicas_of_service(service.id) {
             let lost = task.node.and_then(|node| down.get(&node));
@@ -174,14 +225,7 @@ impl Listing {
         }
         // Of the others only active tasks are wanted anyway.
         let done = if service.job.is_none() && service.spec.mode != Mode::Global { completed } else { 0 };
-        ServiceRow {
-            // Of whole declarations the present one is enough in a list: with the earlier ones it would be several times as long.
-            service: Service {
-                releases: Vec::new(),
-                templates: BTreeMap::new(),
-                previous: None,
-                ..service.clone()
-            },
+        Counts {
             healthy,
             running,
             wanted: wanted(&self.store, service, active).saturating_sub(done),

@@ -27,7 +27,7 @@ use crate::{
     policy::{Policy, Refusal},
     registry::LoginKind,
     service::{Service, Slot, cron::Cron, item::ItemSpec, task::Task},
-    status::{Message, ObjectRef},
+    status::{Conditions, Message, ObjectRef},
     time::ClusterTime,
     traffic::{Traffic, acme::AcmeView, network::Network, route::IngressPort},
     volume::Volume,
@@ -172,6 +172,49 @@ pub struct ServiceView {
     /// Tasks wanted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted: Option<u32>,
+    /// `Ready`, `Progressing` and `Degraded`.
+    #[serde(default)]
+    pub conditions: Conditions,
+    /// How far each wanted replica has come.
+    #[serde(default)]
+    pub slots: Vec<SlotStatus>,
+    /// The tasks that are not wanted any more and still have to stop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub surplus: Vec<TaskId>,
+}
+
+/// One wanted replica of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SlotStatus {
+    /// The slot; `None` for a replica of a global service that has no task yet.
+    pub slot: Option<Slot>,
+    /// The task that stands for the slot.
+    pub task: Option<TaskId>,
+    /// How far the slot has come.
+    pub phase: SlotPhase,
+}
+
+/// How far a slot has come towards its service's declaration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum SlotPhase {
+    /// Its task is healthy or has completed, or it belongs to a node that is down.
+    Ready,
+    /// Its task works, and is of an earlier release that a rollout is going to replace.
+    Outdated,
+    /// The release failed here and went on, so the replica of the earlier release stays.
+    LeftBehind,
+    /// Its task has failed and is not restarted.
+    Failed,
+    /// No node can take its task.
+    Unplaceable,
+    /// Its task waits for an administrator to say where its data is.
+    Held,
+    /// It has no healthy task yet.
+    #[serde(other)]
+    Starting,
 }
 
 /// A node as the reader of a service needs it.
@@ -227,6 +270,9 @@ pub struct ServiceRow {
     /// Tasks that completed and are not replaced.
     #[serde(default)]
     pub completed: u32,
+    /// `Ready`, `Progressing` and `Degraded`.
+    #[serde(default)]
+    pub conditions: Conditions,
 }
 
 /// A network and who is in it.

@@ -11,7 +11,7 @@ pub use answer::{
     Aspect, AuthorityView, ClusterStatus, EndpointRow, EndpointsView, ExecPlace, FormerView, ItemVersionView,
     ItemView, JoinerView, KeysView, LogSource, LoginMethodView, MemberStatus, NetworkView, NodeBehind,
     NodeView, PolicyVerdict, Preview, PreviewedMove, PreviewedTask, RegistrySaid, RegistryView, Reply,
-    Response, ServiceRow, ServiceView, TaskNode, TaskRow, Waiting,
+    Response, ServiceRow, ServiceView, SlotPhase, SlotStatus, TaskNode, TaskRow, Waiting,
 };
 pub use error::{ApiError, ErrorCode};
 

@@ -3,14 +3,19 @@
 //! Code decides by a [`Reason`], never by its words. The tables in `reasons/` are the one place that
 //! puts reasons into words; a [`Message`] carries both.
 //!
-//! Read in this order: `reasons`, `message`, [`wire`], `object`.
+//! A [`Condition`] says whether an object is ready. The managers work it out, with [`convergence`] for
+//! services and [`readiness`] for all other kinds; clients only read it.
 
+mod condition;
+pub mod convergence;
 mod message;
 mod object;
+pub mod readiness;
 mod reasons;
 mod value;
 pub mod wire;
 
+pub use condition::{Condition, ConditionStatus, ConditionType, Conditions};
 pub use message::{Message, scramble_messages};
 pub use object::{ObjectRef, SubjectKind};
 pub use reasons::{Reason, ReasonCode};

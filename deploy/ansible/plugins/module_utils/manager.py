@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import time
 from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
@@ -15,6 +14,9 @@ ARGUMENTS = {
     "certificates": {"type": "path", "fallback": (env_fallback, ["DOCKER_CERT_PATH"])},
     "socket": {"type": "path"},
 }
+# The reasons for which an object is not found, and the kinds that an earlier task may make.
+MISSING = ("ReferenceMissing", "NotFound", "NotInList")
+AWAITED = ("secret", "config", "network", "node", "nodes")
 # A manager that does not lead asks the leader; during an election nobody answers for some tenths of a second.
 ATTEMPTS = 10
 
@@ -74,7 +76,7 @@ class Manager:
                     self.module.warn("not checked: " + why)
                     self.module.exit_json(changed=True, replaced=[])
                 if error.code != 503:
-                    self.module.fail_json(msg=why, code=problem.get("code"), problems=problem.get("problems"))
+                    self.module.fail_json(msg=why, code=problem.get("code"), reason=problem.get("reason"), problems=problem.get("problems"))
             except OSError as error:
                 why = "%s: %s" % (address, error)
             time.sleep(0.5)
@@ -116,9 +118,8 @@ class Manager:
 
 def names_what_is_missing(problem):
     """Whether all that is wrong with a declaration is that a secret, config, network or node is not there."""
-    wrong = [one["message"] for one in problem.get("problems") or []] or [problem["detail"]]
-    missing = r'there is no (secret|config)\b|network "[^"]*" does not exist|^no \S+ among the nodes$'
-    return all(re.search(missing, message) for message in wrong)
+    wrong = problem.get("problems") or [problem]
+    return all(one.get("reason") in MISSING and one.get("metadata", {}).get("kind", "node") in AWAITED for one in wrong)
 
 
 def read_problem(error):

@@ -1,7 +1,6 @@
 #!/usr/bin/python
 """A service."""
 
-import re
 import time
 from urllib.parse import quote
 
@@ -69,10 +68,6 @@ def newest(declaration):
     return {"newest": ",".join(names)} if names else None
 
 
-def serves(task):
-    return task["desired"] == "running" and task["healthy_since"]
-
-
 def wait_until_healthy(module, manager, name, earlier):
     """Follows the release to its end. `earlier`: the service's rollout before this task."""
     deadline = time.monotonic() + module.params["wait"]
@@ -80,35 +75,19 @@ def wait_until_healthy(module, manager, name, earlier):
         view = manager.ask("GET", "/v1/services/" + name)
         service = view["service"]
         rollout = service["rollout"] or {"state": "done"}
+        ready = next(condition for condition in view["conditions"] if condition["type"] == "Ready")
+        reasons = {ready.get("reason")} | {note.get("reason") for note in ready.get("notes", [])}
+        # An earlier release may have failed, and what it went back to is what is declared now.
         is_earlier = all(rollout.get(field) == earlier.get(field) for field in ("state", "target", "started"))
-        if rollout["state"] == "rolled-back" and is_earlier:
-            # An earlier release failed, and what it went back to is what is declared now.
-            rollout["state"] = "done"
-        is_behind = any(serves(task) and task["template"] != service["template"] for task in view["tasks"])
-        has_failed = is_behind and rollout["state"] == "done" and re.match(r"\d+ failed", rollout.get("message", ""))
-        if rollout["state"] in ("paused", "rolled-back") or has_failed:
+        if (rollout["state"] == "rolled-back" and not is_earlier) or reasons & {"ReleasePaused", "ReplicasLeftBehind"}:
             module.fail_json(msg="the release is %s: %s" % (rollout["state"], rollout.get("message", "")))
-        job = service.get("job") or {}
-        if job.get("state") == "failed":
-            module.fail_json(msg="the job has failed: " + job.get("message", ""))
-        down = [node["id"] for node in view.get("nodes", []) if node["state"] == "down"]
-        healthy = [task for task in view["tasks"] if serves(task) and task["node"] not in down]
-        # A release that goes back to the same containers keeps them, with their older number.
-        if rollout["state"] != "done" or rollout.get("target") != service["template"]:
-            healthy = [task for task in healthy if task["template"] == service["template"]]
-        wanted = view["wanted"]
-        if service["spec"].get("mode") == "global":
-            # People switch workstations off.
-            wanted -= len({task["node"] for task in view["tasks"] if task["desired"] == "running"} & set(down))
-        is_whole = rollout["state"] == "done" and len(healthy) >= wanted
-        if rollout["state"] == "awaiting-promotion":
-            is_whole = rollout["canary"]["policy"].get("promotion") == "manual"
-        if job["state"] == "complete" if job else is_whole:
+        if "JobHasFailed" in reasons:
+            module.fail_json(msg="the job has failed: " + service["job"].get("message", ""))
+        if ready["status"] == "True" or "PromotionAwaited" in reasons:
             return
         if time.monotonic() > deadline:
             why = manager.ask("GET", "/v1/services/%s/why" % name)
-            counted = "%s of %s replicas are healthy" % (len(healthy), wanted)
-            module.fail_json(msg="the job has not ended" if job else counted, why=why)
+            module.fail_json(msg=ready["message"], reason=ready["reason"], why=why)
         time.sleep(1)
 
 

@@ -38,6 +38,7 @@ macro_rules! cluster { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
     DataKeyMissing { what: String, error: String, waits: String } => "{what}: {error}; {waits}";
     DataKeyNotDistributed { wanted: String, managers: String } =>
         "data key {wanted} has not reached manager {managers} yet";
+    EngineNotAnswering => "the node's container engine does not answer";
     EntryAlreadyApplied { index: String, applied: String } =>
         "entry {index} was applied before: the state stands at {applied}";
     EvenManagerCount { count: String } =>
@@ -59,7 +60,10 @@ macro_rules! cluster { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
     JoinerVersionRefused { program: String, version: String, wanted: String } =>
         "{program} {version} is not supported; install version {wanted} and join again";
     JoinerWaits { name: String } => "it waits to be approved: orchctl manager approve {name}";
+    LastBackupHasFailed { detail: String } => "the last backup has failed: {detail}";
     LastManager { id: String } => "manager {id} is the last one: it cannot be removed";
+    LastRequestFailed { detail: String } => "the last request has failed: {detail}";
+    LastRunHasFailed => "the last run has failed";
     LeaderCannotBeReplaced => "this manager leads, so its log is there: a second process runs under its id";
     LeaderHandsOverFirst { to: String } =>
         "this manager leads; the lead goes to manager {to} first: retry in a moment";
@@ -69,6 +73,7 @@ macro_rules! cluster { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
     LoginResealed { at: String } => "the login of {at} is not sealed so any more";
     ManagerAdded { cause: Message, address: String } => "{cause}, at {address}";
     ManagerBackupProblem { name: String, problem: String } => "manager {name} {problem}";
+    ManagerDiskHangs => "the manager's disk does not answer";
     ManagerDiskTrouble { trouble: String, effect: String } => "{trouble}: {effect}";
     ManagerHasLastKey { cause: Message, name: String } =>
         "{cause}; \"{name}\" may have the last copy. Start it, or restore a backup";
@@ -85,6 +90,7 @@ macro_rules! cluster { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
     ManagerNotHeard { name: String } =>
         "manager {name} is not heard, and may lack its new certificate: wait for it, or remove it (orchctl \
          manager rm)";
+    ManagerNotReachable => "the leader does not hear from the manager";
     ManagerRejoined { former: String } => "joined again; it was {former}, which lost its data";
     ManagerReplaced { old: String } => "was {old}, which lost its log";
     ManagerRetired { detail: String } => "{detail}";
@@ -105,6 +111,7 @@ macro_rules! cluster { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
     NoSuchJoiner { joiner: String } =>
         "no manager \"{joiner}\" waits to join; orchctl manager pending shows who does";
     NoTransferTarget => "no other manager can lead: there is none that votes and is reachable";
+    NodeIsNotReady { state: String } => "the node is {state}";
     NodesOnFormerAuthority { nodes: String } =>
         "{nodes} certificates of the former authority still: wait for them (orchctl status says if one is \
          down or its disk is full), or cut them off with --leave-behind";
@@ -165,6 +172,8 @@ macro_rules! cluster { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
          taken: remove services that nobody needs, or bound them with a quota (orchctl policy set \
          --quota-state)";
     StateNotReceived => "this manager has not received the cluster's state yet";
+    TaskNotHeard => "the task's node is down, or its engine does not answer";
+    TokenHasExpired => "the token has expired";
     TooManyJoinTokens { max: String } => "there are {max} join tokens, the most there may be; revoke some";
     TooManyJoiners { max: String } => "{max} managers wait to be approved already; retry";
     TooManyManagers { max: String } => "there are {max} managers, the most there may be; remove some";
@@ -184,6 +193,10 @@ macro_rules! cluster { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
     UpgradeInProgress { manager: String, version: String, leader_version: String } =>
         "changes are paused until all managers are upgraded: manager {manager} has version {version}, the \
          leader has {leader_version}. Finish the upgrade (orchctl upgrade) and retry";
+    UserLockedOut => "the user is disabled";
+    VolumeDataLost => "the volume is gone from its node";
+    VolumeIsMoving => "the volume is being moved or is failing over";
+    VolumeRestoreUnfinished => "a restore of the volume has not been completed";
     VoterUnreachable { count: String, name: String, id: String } =>
         "{count} managers, of which {name} ({id}) votes and cannot be reached: a learner takes its place \
          after orchctl manager rm {id}";

@@ -61,8 +61,10 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     JobBeforeFreezeEnds { job: String, service: String, state: String } =>
         "job {job} would run now, and service {service}, which needs it, has a replica on a frozen node \
          and would follow only when the freeze ends (orchctl freeze ls). {state}";
+    JobHasFailed => "the job has failed";
     JobImmutable { name: String } =>
         "\"{name}\" is a job, which never changes; remove it, or run another one beside it";
+    JobIsRunning => "the job has not ended yet";
     JobStillRuns { name: String } => "job {name} still runs; only orchctl job rm {name} stops it midway";
     LabelUsedByConfig { node: String, config: String, service: String, key: String } =>
         "node {node} keeps its labels: config {config} of service {service} names {key}, and its replica \
@@ -88,10 +90,12 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
          NAME --directory URL";
     NoDataKey => "there is no data key yet; ask again";
     NoNodeTakesTasks { nodes: String } => "none of {nodes} nodes takes tasks";
+    NoReplicaAvailable { desired: u64 } => "none of {desired} replicas takes requests";
     NoSuchItemVersion { number: String } =>
         "it has no version {number}; leave the version out for the newest";
     PortPublished { port: String, place: String, service: String } =>
         "port {port}{place} is published by service \"{service}\"";
+    PromotionAwaited { release: u64 } => "the canaries of release {release} wait to be promoted";
     ReadingBackup => "reads its backup, and gets no requests until then";
     ReferenceMissing { what: String, advice: String, kind: String, name: String } =>
         "there is no {what}; {advice}";
@@ -100,10 +104,26 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
          registry ls";
     RegistryRefused { host: String, refusal: String } =>
         "registry {host}: {refusal}; --no-check declares it all the same";
+    ReleasePaused { release: u64 } => "the rollout of release {release} is paused";
     Removed => "removed";
+    ReplicaJustCrashed => "a replica has crashed, and has not run for long enough since";
     ReplicaMisplaced { slot: String, node: String, constraint: String } =>
         "slot {slot} stays with its volume on node {node}, which no longer meets {constraint}: no \
          successor could start";
+    ReplicasHaveFailed { count: u64, desired: u64 } =>
+        "{count} of {desired} replicas have failed and are not restarted";
+    ReplicasHeld { count: u64, desired: u64 } =>
+        "{count} of {desired} replicas wait for an administrator to say where their data is";
+    ReplicasLeftBehind { release: u64, count: u64, desired: u64 } =>
+        "release {release} failed in {count} of {desired} replicas, which keep the earlier release";
+    ReplicasMissing { ready: u64, desired: u64 } => "{ready} of {desired} replicas take requests";
+    ReplicasNotReady { count: u64, desired: u64 } => "{count} of {desired} replicas are not ready";
+    ReplicasOutdated { count: u64, desired: u64 } => "{count} of {desired} replicas run an earlier release";
+    ReplicasUnplaceable { count: u64, desired: u64 } => "no node can take {count} of {desired} replicas";
+    ReplicasUnreachable => "the nodes of all replicas are down or without an engine";
+    RolloutInProgress { release: u64 } => "release {release} is being rolled out";
+    RolloutOnHold { release: u64 } =>
+        "release {release} waits for the soak time of its canaries, or for the end of a freeze";
     Scaled { from: String, to: String } => "scaled from {from} to {to}";
     ScaledTwice { name: String } => "service \"{name}\" is scaled twice in one request";
     SealingFailed { detail: String } => "{detail}";
@@ -113,6 +133,7 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     ServiceCreated { size: String } => "created, {size}";
     ServiceIdTaken { id: String } => "service id {id} is taken; ask again";
     ServiceModeChanged => "a service stays replicated or global; remove it and create it anew";
+    ServiceRemoving => "the service is being removed";
     ServiceRenamed { name: String, new_name: String } =>
         "a service keeps its name: \"{name}\" cannot become \"{new_name}\"";
     StackNotFound { stack: String } => "there is no stack \"{stack}\"; see orchctl stack ls";
@@ -131,6 +152,7 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
         "service \"{service}\" has {image}, and nobody can say what that means now: {detail}; name the \
          image by its digest, or try again";
     TasksStopFirst => "its tasks are stopped first";
+    TasksStopping { count: u64 } => "tasks that are no longer wanted have not stopped yet: {count}";
     TemplateGone { service: String, release: String } =>
         "service \"{service}\" no longer has template {release}";
     TooManyItemVersions { kind: String, name: String, max: String } =>
