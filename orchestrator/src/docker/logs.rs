@@ -11,6 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::{Stream, StreamExt as _, stream};
+use log_follow::Logs;
 use model::{
     id::{NodeId, ServiceId, TaskId},
     node::session::{LogFrame, LogOptions},
@@ -19,8 +20,11 @@ use model::{
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{Refusal, follow::follow, query::Params, services, tasks};
-use crate::http::Caller;
+use super::{Refusal, query::Params, services, tasks};
+use crate::http::{
+    Caller,
+    follow::{Content, Start},
+};
 
 /// Nodes are asked for the lines of the last so long, and count from a later moment. A client that
 /// goes on at the stamp of its last line would lose some: it is this much more, cut by the stamps.
@@ -78,6 +82,8 @@ async fn read(
     };
     let service = view.service.id;
     let is_of_service = of == service.to_string();
+    let start =
+        if options.follow && is_of_service { Some(Start::read(caller, of.clone()).await?) } else { None };
     let (sources, frames) = caller.logs(of, options.clone()).await?;
     // A node keeps the lines of replaced tasks only for as long as it has room.
     let replaced = view.tasks.iter().filter(|task| is_of_service && !task.desired.has_container());
@@ -94,11 +100,29 @@ async fn read(
         let message = format!("none of the logs can be read now: {}", gaps.join("; "));
         return Err(Refusal::new(::http::StatusCode::SERVICE_UNAVAILABLE, message));
     }
-    if options.follow && is_of_service {
-        let pieces = follow(caller.clone(), view, options, (&sources, frames)).filter_map(move |next| {
+    if let Some(start) = start {
+        let entries = start.follow(caller.clone(), options, Logs { sources, frames: frames.boxed() });
+        let mut last_gap = None;
+        let pieces = entries.map(Some).chain(stream::iter([None])).filter_map(move |next| {
             std::future::ready(match next {
-                Ok((task, node, frame)) => shape.piece(&frame, &details(service, task, node)),
-                Err(error) => shape.incomplete(&[error.to_string()]),
+                Some(Ok(entry)) => {
+                    let (stderr, bytes) = match entry.content {
+                        Content::Data { stderr, bytes } => (stderr, bytes),
+                        // A line among those of the task: Docker's own way to warn ends the stream.
+                        Content::Warning { text, is_loss } => {
+                            let line = format!("warning: {text}\n");
+                            last_gap = is_loss.then_some(text).or(last_gap.take());
+                            (true, line.into())
+                        }
+                    };
+                    let frame = LogFrame::Data { stderr, bytes, cursor: None };
+                    shape.piece(&frame, &details(service, entry.source.task, entry.node))
+                }
+                Some(Err(error)) => {
+                    last_gap = Some(error.to_string());
+                    None
+                }
+                None => shape.incomplete(last_gap.as_slice()),
             })
         });
         return Ok(shape.response(pieces));

@@ -12,7 +12,6 @@
 
 mod events;
 mod fields;
-mod follow;
 mod images;
 mod items;
 mod logs;

@@ -500,7 +500,14 @@ mod tests {
             updated: ClusterTime(1),
             removing: false,
         };
-        let rows = [ServiceRow { service, healthy: 0, running: 0, wanted: 0, completed: 0 }];
+        let rows = [ServiceRow {
+            service,
+            healthy: 0,
+            running: 0,
+            wanted: 0,
+            completed: 0,
+            conditions: model::status::Conditions::default(),
+        }];
         let mut network = Network {
             id: NetworkId(7),
             generation: Generation(1),

@@ -4,6 +4,7 @@
 //! about access, one audit, and the leader answers what only it can.
 
 mod browser;
+pub mod follow;
 pub mod session;
 
 use std::{sync::Arc, time::Duration};
@@ -19,11 +20,15 @@ use axum::{
     extract::FromRequestParts,
     response::{IntoResponse, Response},
 };
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{
+    Stream, StreamExt,
+    stream::{self, BoxStream},
+};
 use http_body_util::BodyExt as _;
 use model::{
     access::{deployer::TokenDigest, identity::Identity},
     event::Revision,
+    exec::{Exec, Frame},
     message,
     node::session::{LogFrame, LogOptions},
     request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Request as Question, Response as Answer},
@@ -34,7 +39,7 @@ use model::{
 use pki::{CaCertificate, Fingerprint};
 use rpc::identity::Peer;
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::{sync::mpsc, time::timeout};
 
 use crate::grpc::{
     MAX_CALL,
@@ -209,6 +214,11 @@ impl Caller {
         self.who.peer.identity()
     }
 
+    /// Whether a dashboard session authenticates the request.
+    pub fn is_browser(&self) -> bool {
+        self.session.is_some()
+    }
+
     /// Whether a deploy token asks, which sees only a part of its service.
     pub fn is_bearer(&self) -> bool {
         self.who.token.is_some()
@@ -221,6 +231,14 @@ impl Caller {
     pub async fn ask(&self, question: Question) -> Result<Answer, ApiError> {
         let reply = self.control.answer(&self.who, &question, Consistency::Linearizable).await?;
         Ok(reply.response)
+    }
+
+    /// As [`ask`](Self::ask), except for a `GET` that accepts a stale answer.
+    ///
+    /// # Errors
+    /// The cluster's refusal.
+    pub async fn read_state(&self, question: Question) -> Result<Answer, ApiError> {
+        if self.takes_stale { Ok(self.ask_stale(question).await?.response) } else { self.ask(question).await }
     }
 
     /// What this manager knows, which includes every change that it has acknowledged: enough for lists, and cheap.
@@ -327,8 +345,35 @@ impl Caller {
         of: String,
         options: LogOptions,
     ) -> Result<(Vec<LogSource>, impl Stream<Item = (usize, LogFrame)> + Send + use<>), ApiError> {
-        let (sources, frames) = self.control.logs_for(&self.who, &Question::Logs { of, options }).await?;
+        self.read_from_nodes(Question::Logs { of, options }).await
+    }
+
+    /// The same for any request that nodes answer: logs, or what containers use.
+    ///
+    /// # Errors
+    /// The cluster's refusal.
+    pub async fn read_from_nodes(
+        &self,
+        question: Question,
+    ) -> Result<(Vec<LogSource>, impl Stream<Item = (usize, LogFrame)> + Send + use<>), ApiError> {
+        let (sources, frames) = self.control.logs_for(&self.who, &question).await?;
         Ok((sources, frames.take_until(self.session_end())))
+    }
+
+    /// Prepares work in a task or on a volume; returns its input and its output. The work begins with
+    /// [`Frame::Ready`], and ends when either is dropped.
+    ///
+    /// # Errors
+    /// The cluster's refusal.
+    pub async fn exec(
+        &self,
+        of: String,
+        exec: Exec,
+    ) -> Result<(mpsc::Sender<Frame>, BoxStream<'static, Frame>), ApiError> {
+        let (input, unsent) = mpsc::channel(1);
+        let output =
+            self.control.exec_for(&self.who, &Question::Exec { of, exec: Box::new(exec) }, unsent).await?;
+        Ok((input, output.take_until(self.session_end()).boxed()))
     }
 
     /// Whether the request may come again, under an `Idempotency-Key`.

@@ -3,20 +3,21 @@
 
 use std::time::Duration;
 
-use axum::{
-    body::{Body, Bytes},
-    response::{IntoResponse, Response},
-};
+use axum::{body::Bytes, response::Response};
 use futures_util::{StreamExt as _, stream};
+use log_follow::Logs;
 use model::{
     node::session::{LogFrame, LogOptions, LogOrigin, LogSearch},
-    request::LogSource,
+    request::{ApiError, LogSource},
 };
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Params, Path, UNBUFFERED, missing};
-use crate::http::{Caller, Refusal};
+use super::{Params, Path, json_lines, missing};
+use crate::http::{
+    Caller, Refusal,
+    follow::{Content, Entry, Start},
+};
 
 /// Which lines.
 #[derive(Debug, Default, Deserialize)]
@@ -55,15 +56,34 @@ pub async fn read(
     if kind != "services" && kind != "tasks" {
         return Err(missing(&kind, "logs"));
     }
-    let (sources, frames) = caller.logs(name, lines.options()).await?;
+    let options = lines.options();
+    // A search is followed by the nodes.
+    let start = match kind == "services" && options.follow && options.search.is_none() {
+        true => Some(Start::read(&caller, name.clone()).await?),
+        false => None,
+    };
+    let (sources, frames) = caller.logs(name, options.clone()).await?;
     let away = sources.iter().filter_map(|source| Some(end(source, source.missing.as_deref()?)));
     let away: Vec<Bytes> = away.collect();
-    let pieces = frames.filter_map(move |(place, frame)| {
-        let piece = sources.get(place).and_then(|source| written(source, &frame));
-        async move { piece }
-    });
-    let all = stream::iter(away).chain(pieces).map(Ok::<_, std::convert::Infallible>);
-    Ok(([("content-type", "application/x-ndjson"), UNBUFFERED], Body::from_stream(all)).into_response())
+    let pieces = match start {
+        Some(start) => {
+            start.follow(caller, options, Logs { sources, frames: frames.boxed() }).map(followed).boxed()
+        }
+        None => frames.map(move |(place, frame)| written(sources.get(place)?, &frame)).boxed(),
+    };
+    Ok(json_lines(stream::iter(away).chain(pieces.filter_map(std::future::ready))))
+}
+
+fn followed(entry: Result<Entry, ApiError>) -> Option<Bytes> {
+    match entry {
+        Ok(Entry { source, content: Content::Data { stderr, bytes }, .. }) => {
+            written(&source, &LogFrame::Data { stderr, bytes, cursor: None })
+        }
+        Ok(Entry { source, content: Content::Warning { text, .. }, .. }) => Some(end(&source, &text)),
+        Err(error) => {
+            Some(format!("{}\n", json!({ "task": "", "node": "", "end": error.to_string() })).into())
+        }
+    }
 }
 
 /// Why a replica has no (more) lines.

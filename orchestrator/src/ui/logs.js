@@ -5,31 +5,28 @@ import { h } from "./dom.js";
 
 /// Lines that a list keeps.
 const KEPT = 1000;
-/// A container ended, or its node went: its next one has lines soon.
+/// Before a stream that has ended is opened again.
 const PAUSE = 3000;
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 
-/// The last so many lines of each replica, and those that follow. A stream has the containers
-/// that ran when it began, so it is opened anew when `running` names another one.
-export function logs(kind, name, tail, label, running = []) {
+/// The last so many lines of each replica, and those that follow, also of later replicas.
+export function logs(kind, name, tail, label) {
   const source = `${path(kind, name, "logs")}?follow=true&tail=${tail}`;
-  return h("ol.logs", { key: `logs ${name}`, "data-own": "", "data-logs": source, "data-running": running.join(" "), "data-kept": tail, role: "log", "aria-live": "off", "aria-label": label, tabindex: 0 });
+  return h("ol.logs", { key: `logs ${name}`, "data-own": "", "data-logs": source, "data-kept": tail, role: "log", "aria-live": "off", "aria-label": label, tabindex: 0 });
 }
 
 const followed = new Map();
-const runningOf = (list) => list.dataset.running.split(" ").filter(Boolean);
 
 /// Begins to follow what is on the page now, and ends what is not there any more.
 export function tend() {
   for (const [list, follow] of followed) {
-    const hasAll = runningOf(list).every((replica) => follow.running.includes(replica));
-    if (list.isConnected && list.dataset.logs === follow.source && hasAll && mayStream()) continue;
+    if (list.isConnected && list.dataset.logs === follow.source && mayStream()) continue;
     follow.end.abort();
     followed.delete(list);
   }
   for (const list of document.querySelectorAll("[data-logs]")) {
     if (followed.has(list) || !mayStream()) continue;
-    const follow = { source: list.dataset.logs, running: runningOf(list), end: new AbortController() };
+    const follow = { source: list.dataset.logs, end: new AbortController() };
     followed.set(list, follow);
     read(list, follow);
   }

@@ -30,7 +30,6 @@ function draw({ of, seen, me, view, why, traffic }) {
   const may = row?.may ?? me.rights.map(({ verb }) => verb).filter((verb) => verb === "logs");
   const state = service.rollout?.state;
   const [first, ...others] = why;
-  const running = row?.replicas.filter(({ state }) => state === "running").map(({ slot, since }) => `${slot}@${since}`);
   return [
     h("h1", {}, name, " ", image(service.spec.template.container.image)),
     h("p.lead", {}, first),
@@ -46,7 +45,7 @@ function draw({ of, seen, me, view, why, traffic }) {
     row && replicas(name, row.replicas),
     !service.job && requestsOf(name, traffic, service.releases ?? [], span === "day"),
     releases(name, service, may),
-    may.includes("logs") && h("section", { "aria-labelledby": "logs" }, h("h2", { id: "logs" }, "Logs"), logs("services", name, TAIL, `Logs of ${name}`, running)),
+    may.includes("logs") && h("section", { "aria-labelledby": "logs" }, h("h2", { id: "logs" }, "Logs"), logs("services", name, TAIL, `Logs of ${name}`)),
   ];
 }
 

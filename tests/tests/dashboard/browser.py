@@ -217,7 +217,7 @@ def tour(link, node, picture):
     const list = document.body.appendChild(logs("tasks", "made-up", 200, ""));
     async function open(answer, word) {
       fetch = (to, how) => (to.includes("made-up") ? answer() : real(to, how));
-      list.dataset.running = word;
+      list.dataset.logs += word;
       tend();
       while (!list.textContent.includes(word)) await new Promise((resolve) => setTimeout(resolve, 5));
     }
