@@ -9,6 +9,7 @@
 use std::{
     fs, io,
     path::Path,
+    pin::pin,
     sync::Arc,
     thread,
     time::{Duration, Instant},
@@ -61,6 +62,13 @@ const MAX_WAITING: u32 = 8 << 20;
 /// What a piece of it takes beside its bytes.
 const OF_A_PIECE: usize = 128;
 
+/// An agent that does not get to read for this long may miss those two seconds.
+const STALL: Duration = Duration::from_millis(1_500);
+/// The engine's socket holds at least this many bytes, each piece counted with [`PIECE_IN_SOCKET`].
+/// Output that stays below was never held back by the engine.
+const SOCKET_HOLDS: usize = 64 << 10;
+const PIECE_IN_SOCKET: usize = 1 << 10;
+
 type Stream = TokioIo<Upgraded>;
 /// Bytes of output, and whether they are of standard error.
 type Piece = (bool, Bytes);
@@ -86,9 +94,39 @@ impl Output {
     /// The next bytes, and whether they are of standard error; `None` at the end.
     ///
     /// # Errors
-    /// The engine broke off.
+    /// The engine broke off; with [`io::ErrorKind::UnexpectedEof`], output may be missing.
     pub async fn next(&mut self) -> io::Result<Option<Piece>> {
         self.0.recv().await.map(|(piece, _)| piece).transpose()
+    }
+}
+
+/// Notices that the agent did not read for so long that the engine may have dropped output.
+struct Stalls {
+    last_awake: Instant,
+    /// What was read since a stall, while the program has not been seen running after it.
+    read_since: Option<usize>,
+}
+
+impl Stalls {
+    /// Notes that the agent is awake. Returns whether it has been stalled until now.
+    fn wake(&mut self, now: Instant) -> bool {
+        let was_stalled = now - std::mem::replace(&mut self.last_awake, now) > STALL;
+        if was_stalled {
+            self.read_since.get_or_insert(0);
+        }
+        was_stalled
+    }
+
+    fn note_running(&mut self) {
+        self.read_since = None;
+    }
+
+    fn note_read(&mut self, length: usize) {
+        self.read_since = self.read_since.map(|read| read + length + PIECE_IN_SOCKET);
+    }
+
+    fn may_have_lost_output(&self) -> bool {
+        self.read_since.is_some_and(|read| read >= SOCKET_HOLDS)
     }
 }
 
@@ -107,20 +145,47 @@ impl Pieces {
         let room = Arc::new(Semaphore::new(MAX_WAITING as usize));
         let (mut looks, mut ahead) = (interval(END_SEEN_WITHIN), 0_usize);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut stalls = Stalls { last_awake: Instant::now(), read_since: None };
         loop {
             while ahead == 0 {
                 tokio::select! {
                     biased;
                     _ = room.acquire_many(MAX_WAITING - MAX_DATA as u32) => break,
-                    _ = looks.tick() => ahead = if engine.is_known_to_run(&id).await { 0 } else { READ_AHEAD },
+                    _ = looks.tick() => {
+                        stalls.wake(Instant::now());
+                        if engine.is_known_to_run(&id).await {
+                            stalls.note_running();
+                        } else {
+                            ahead = READ_AHEAD;
+                        }
+                    }
                 }
             }
-            let Some(piece) = self.next().await.transpose() else { return };
+            let mut next = pin!(self.next());
+            let piece = loop {
+                let piece = tokio::select! {
+                    biased;
+                    piece = &mut next => Some(piece),
+                    _ = looks.tick() => None,
+                };
+                if stalls.wake(Instant::now()) && engine.is_known_to_run(&id).await {
+                    stalls.note_running();
+                }
+                if let Some(piece) = piece {
+                    break piece;
+                }
+            };
+            let piece = match piece.transpose() {
+                Some(piece) => piece,
+                None if stalls.may_have_lost_output() => Err(io::ErrorKind::UnexpectedEof.into()),
+                None => return,
+            };
             let length = piece.as_ref().map(|(_, bytes)| bytes.len()).ok();
             let share = room.clone().acquire_many_owned((length.unwrap_or(0) + OF_A_PIECE) as u32).await;
             let sent = to.send((piece, share.expect("it is never closed")));
             let (Ok(()), Some(length)) = (sent, length) else { return };
             ahead = ahead.saturating_sub(length);
+            stalls.note_read(length);
         }
     }
 
@@ -138,6 +203,9 @@ impl Pieces {
         let (stderr, left) = self.piece;
         let most = if self.is_terminal { MAX_DATA } else { left.min(MAX_DATA) };
         let read = self.stream.read(&mut self.buffer[..most]).await?;
+        if read == 0 && left > 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         self.piece.1 = left.saturating_sub(read);
         Ok((read > 0).then(|| (stderr, Bytes::copy_from_slice(&self.buffer[..read]))))
     }
@@ -312,6 +380,24 @@ fn members(proc: &Path, container: &str, session: i32) -> Vec<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn output_may_be_lost_only_if_a_program_filled_the_socket_and_ended_during_a_stall() {
+        let lost = |pause, still_runs, pieces: &[usize]| {
+            let start = Instant::now();
+            let mut stalls = Stalls { last_awake: start, read_since: None };
+            if stalls.wake(start + Duration::from_secs(pause)) && still_runs {
+                stalls.note_running();
+            }
+            pieces.iter().for_each(|length| stalls.note_read(*length));
+            stalls.may_have_lost_output()
+        };
+        assert!(lost(3, false, &[MAX_DATA]));
+        assert!(lost(3, false, &[2; 100]));
+        assert!(!lost(3, false, &[80; 10]));
+        assert!(!lost(3, true, &[MAX_DATA; 10]));
+        assert!(!lost(1, false, &[MAX_DATA; 10]));
+    }
 
     #[test]
     fn a_program_that_is_said_to_run_and_has_no_process_is_still_to_begin() {

@@ -17,7 +17,8 @@ pub use crate::volumes::consistent::clean_up_backups;
 use agent_core::event::Event;
 pub use images::{DIRECTORY as UPLOADS, keep_uploads_tidy, tidy_uploads};
 use model::{
-    exec::{AGENT_STOPS, Exec, Frame, MAX_IDLE, Work},
+    exec::{Exec, Frame, MAX_IDLE, Work},
+    message,
     volume::{AT_WORK, DataTask, DataWork},
 };
 use proto::{
@@ -113,6 +114,7 @@ impl Execs {
         let last = match self.serve(wanted, &mut from_client, &client).await {
             Ok(code) => Frame::Exited(code),
             Err(Cut::Over(why)) => Frame::Failed(why),
+            Err(Cut::Interrupted(why)) => Frame::Interrupted(why),
             Err(Cut::Gone) => return,
         };
         drop(client.send(last).await);
@@ -267,12 +269,12 @@ impl Execs {
             done = work => done,
             // While a command does not take its input, only this tells.
             () = client.closed() => Err(Cut::Gone),
-            () = self.stop.cancelled() => Err(Cut::Over(AGENT_STOPS.into())),
+            () = self.stop.cancelled() => Err(Cut::Interrupted(message!(ExecAgentStops))),
             () = quiet.for_long(MAX_IDLE) => {
-                Err(Cut::Over(format!("ended: nothing was read or written for {}", hours(MAX_IDLE))))
+                Err(Cut::Interrupted(message!(ExecIdle { limit: hours(MAX_IDLE) })))
             }
             () = tokio::time::sleep(life) => {
-                Err(Cut::Over(format!("ended: it may take {} and has not come to its end", hours(life))))
+                Err(Cut::Interrupted(message!(ExecTimeLimit { limit: hours(life) })))
             }
         }
     }

@@ -9,7 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use model::exec::{FORWARD_RESET, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA};
+use model::{
+    exec::{FORWARD_RESET, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA},
+    message,
+};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, sink, split},
     time::timeout,
@@ -59,7 +62,7 @@ pub async fn forward(
         cut = writing => cut.map(|()| 0),
         () = serve(near, address, ports) => Err(Cut::Gone),
         // The engine gives its address to the next container, which may be anybody's.
-        () = engine.until_ended(container) => Err(Cut::Over("ended: the task's container is gone".into())),
+        () = engine.until_ended(container) => Err(Cut::Interrupted(message!(ExecContainerGone))),
     }
 }
 

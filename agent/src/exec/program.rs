@@ -1,6 +1,11 @@
 //! A program that a client talks to.
 
-use model::exec::{Frame, Program};
+use std::io;
+
+use model::{
+    exec::{Frame, Program},
+    message,
+};
 use tokio::io::AsyncWriteExt as _;
 
 use super::stream::{Cut, FromClient, ToClient};
@@ -17,12 +22,20 @@ pub async fn talk(
     let Attached { id, output, input, awaits_input } = attached;
     let id = &*id;
     let writes = async {
-        // An engine that breaks off says with the exit code what became of it.
-        while let Ok(Some((stderr, bytes))) = output.next().await {
-            to.send(Frame::Data { stderr, bytes }).await?;
-        }
+        let is_incomplete = loop {
+            match output.next().await {
+                Ok(Some((stderr, bytes))) => to.send(Frame::Data { stderr, bytes }).await?,
+                Ok(None) => break false,
+                // The socket is also reset when a program ends without having read its input.
+                Err(error) => break error.kind() == io::ErrorKind::UnexpectedEof,
+            }
+        };
         let code = engine.exit_code(id).await;
-        code.map_err(|why| Cut::Over(format!("nobody knows how it ended: {why}")))
+        let code = code.map_err(|why| Cut::Over(format!("nobody knows how it ended: {why}")))?;
+        if is_incomplete {
+            return Err(Cut::Interrupted(message!(ExecOutputIncomplete { code })));
+        }
+        Ok(code)
     };
     let reads = async {
         if let Some(size) = program.terminal {
@@ -37,7 +50,12 @@ pub async fn talk(
                     let _ = input.shutdown().await;
                 }
                 Frame::Resize(size) => engine.resize(id, size).await,
-                Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::Exited(_) | Frame::Failed(_) => {}
+                Frame::Ready
+                | Frame::Found { .. }
+                | Frame::Has(_)
+                | Frame::Exited(_)
+                | Frame::Failed(_)
+                | Frame::Interrupted(_) => {}
             }
         }
     };

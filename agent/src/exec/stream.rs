@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use model::exec::Frame;
+use model::{exec::Frame, status::Message};
 use proto::{codec::Message as _, v1::ExecPull};
 use tokio::{
     sync::mpsc,
@@ -18,6 +18,8 @@ pub(crate) enum Cut {
     /// Nobody is there who could hear why.
     Gone,
     Over(String),
+    /// It was ended from outside, and may be partly done.
+    Interrupted(Message),
 }
 
 impl From<String> for Cut {

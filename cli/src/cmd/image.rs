@@ -11,9 +11,10 @@ use std::{
 
 use bytes::Bytes;
 use model::{
-    exec::{AGENT_STOPS, Exec, Frame, MAX_DATA, NODE_LOST, Upload, Work},
+    exec::{Exec, Frame, MAX_DATA, Upload, Work},
     node::NodeState,
     request::{Request, Response},
+    status::ReasonCode,
 };
 use ring::digest::{Context, SHA256};
 use serde::Serialize;
@@ -204,6 +205,7 @@ async fn attempt(
         match output.next().await.map_err(Cut::Broke)? {
             Frame::Has(bytes) => break bytes,
             Frame::Failed(why) => return Err(Cut::Refused(Failure::error(why))),
+            Frame::Interrupted(why) => return Err(Cut::Refused(Failure::error(why.to_string()))),
             _ => {}
         }
     };
@@ -238,7 +240,12 @@ async fn names(output: &mut ExecOutput) -> Result<Vec<String>, Cut> {
             Frame::Exited(_) => {
                 return Ok(String::from_utf8_lossy(&said).lines().map(str::to_owned).collect());
             }
-            Frame::Failed(why) if [NODE_LOST, AGENT_STOPS].contains(&&*why) => return Err(Cut::Broke(why)),
+            Frame::Interrupted(why)
+                if why.has(ReasonCode::ExecNodeLost) || why.has(ReasonCode::ExecAgentStops) =>
+            {
+                return Err(Cut::Broke(why.to_string()));
+            }
+            Frame::Interrupted(why) => return Err(Failure::error(why.to_string()).into()),
             Frame::Failed(why) => return Err(Failure::error(why).into()),
             _ => {}
         }

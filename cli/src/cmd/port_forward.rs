@@ -74,6 +74,7 @@ async fn carry(stream: ExecStream, listeners: Vec<(TcpListener, u16)>) -> Result
                 }
                 Frame::Exited(_) => return Ok(Code::DONE),
                 Frame::Failed(why) => return Err(Failure::error(why)),
+                Frame::Interrupted(why) => return Err(Failure::error(why.to_string())),
                 Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::End | Frame::Resize(_) => {}
             }
         }

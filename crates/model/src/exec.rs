@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::volume::{DataTask, DataWork};
+use crate::{
+    status::Message,
+    volume::{DataTask, DataWork},
+};
 
 /// The longest life of a command: a working day.
 pub const MAX_LIFE: Duration = Duration::from_secs(12 * 3600);
@@ -21,8 +24,6 @@ pub const MAX_FRAME: usize = MAX_DATA + 1_024;
 
 /// Why work has failed whose node was lost meanwhile.
 pub const NODE_LOST: &str = "the connection to the node broke";
-/// The same where its agent was shut down.
-pub const AGENT_STOPS: &str = "ended: the agent of its node stops";
 
 /// Connections of one [`Work::Forward`] at a time.
 pub const FORWARD_CONNECTIONS: usize = 128;
@@ -226,4 +227,6 @@ pub enum Frame {
     Exited(i64),
     /// Agent to client, the last frame: it could not be run, or was ended, and why.
     Failed(String),
+    /// The last frame of work that was ended from outside, and may be partly done.
+    Interrupted(Message),
 }

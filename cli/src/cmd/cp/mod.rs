@@ -129,6 +129,7 @@ async fn receive(output: &mut ExecOutput, sink: &Sink) -> Result<(), Failure> {
             Frame::Data { bytes, .. } => drop(sink.send(bytes).await),
             Frame::Exited(_) => return Ok(()),
             Frame::Failed(why) => return Err(Failure::error(why)),
+            Frame::Interrupted(why) => return Err(Failure::error(why.to_string())),
             Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::End | Frame::Resize(_) => {}
         }
     }
@@ -140,6 +141,7 @@ async fn bring(stream: ExecStream, from: End, path: String) -> Result<(), Failur
         match output.next().await.map_err(broke)? {
             Frame::Found { directory } => break directory,
             Frame::Failed(why) => return Err(Failure::error(why)),
+            Frame::Interrupted(why) => return Err(Failure::error(why.to_string())),
             _ => {}
         }
     };
@@ -188,6 +190,7 @@ async fn result(output: &mut ExecOutput) -> Result<(), Failure> {
         match frame.map_err(|why| broke(format!("{why}; the target may be written in part: copy again")))? {
             Frame::Exited(_) => return Ok(()),
             Frame::Failed(why) => return Err(Failure::error(why)),
+            Frame::Interrupted(why) => return Err(Failure::error(why.to_string())),
             _ => {}
         }
     }

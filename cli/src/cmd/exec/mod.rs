@@ -184,6 +184,7 @@ async fn talk(stream: ExecStream, interactive: bool, has_terminal: bool) -> Resu
                     return Ok(Code(u8::try_from(code & 0xff).unwrap_or(u8::MAX)));
                 }
                 Frame::Failed(why) => return Err(Failure::error(why)),
+                Frame::Interrupted(why) => return Err(Failure::error(why.to_string())),
                 Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::End | Frame::Resize(_) => {}
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     cluster::{Object, ObjectKind},
-    exec::{Exec, Frame, NODE_LOST, Work},
+    exec::{Exec, Frame, Work},
     node::Facts,
     request::{ClusterStatus, ErrorCode, ExecPlace, Request},
     volume::{
@@ -274,9 +274,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
             Frame::Data { stderr: false, bytes } => answer.extend_from_slice(&bytes),
             Frame::Data { bytes, .. } => output::note(String::from_utf8_lossy(&bytes).trim_end()),
             Frame::Exited(_) => break,
-            Frame::Failed(why) if why == NODE_LOST || why.starts_with("ended: ") => {
-                return Err(Failure::error(why + &doubt));
-            }
+            Frame::Interrupted(why) => return Err(Failure::error(format!("{why}{doubt}"))),
             Frame::Failed(why) => return Err(Failure::error(why)),
             Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::End | Frame::Resize(_) => {}
         }

@@ -4,15 +4,17 @@
 //! Each direction has a bounded queue, and whoever reads slowly slows down the other end: a gigabyte of output passes through some
 //! megabytes. Whatever ends first ends everything: the command does not outlive its client, nor its right to run it.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use model::{
     audit::{MAX_TEXT, cut},
-    exec::{Frame, MAX_FRAME, NODE_LOST, Work},
+    exec::{Frame, MAX_FRAME, Work},
     id::NodeId,
-    request::{ApiError, ExecEnd, Reply, Response as ApiResponse},
+    message,
+    request::{ApiError, Consistency, ExecEnd, Reply, Response as ApiResponse},
+    status::Message,
     volume::{DataTask, Snapshot},
 };
 use proto::{
@@ -23,10 +25,12 @@ use tokio::{
     sync::mpsc,
     time::{Instant, timeout},
 };
-use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
+use tokio_stream::{Stream, StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answers, ApiRequest, Call, CancelOnDrop, Control, ending, status_of, to_reply};
+use super::{
+    Answers, ApiRequest, Asker, Call, CancelOnDrop, Control, ending, error_of, of_reply, status_of, to_reply,
+};
 use crate::streams::{EXEC_FRAMES, ExecSide, Execs, OPENS_WITHIN};
 
 /// A client says what it wants in the moment in which it opens its stream.
@@ -50,6 +54,38 @@ struct Held {
     _end: CancelOnDrop,
 }
 
+/// What a client sends after its call.
+trait Pieces: Stream<Item = Result<ExecPiece, Status>> + Send + Unpin + 'static {}
+
+impl<S: Stream<Item = Result<ExecPiece, Status>> + Send + Unpin + 'static> Pieces for S {}
+
+/// How work has ended.
+enum End {
+    Exited(i64),
+    /// The agent has said why, and the client has heard it.
+    Failed(String),
+    /// The manager ends it, and has to tell the client.
+    Interrupted(Message),
+    ClientGone,
+}
+
+impl End {
+    fn is_success(&self) -> bool {
+        matches!(self, Self::Exited(0))
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(code) => write!(f, "exit code {code}"),
+            Self::Failed(why) => f.write_str(why),
+            Self::Interrupted(why) => write!(f, "{why}"),
+            Self::ClientGone => f.write_str("ended: its client went away"),
+        }
+    }
+}
+
 impl Control {
     /// Runs a command in a task for as long as the client's stream is open.
     pub(super) async fn execute(
@@ -64,6 +100,36 @@ impl Control {
             return Err(Status::invalid_argument("the first message is the call"));
         };
         let call = self.admit(peer, token, raw).await?;
+        self.executing(call, pieces).await
+    }
+
+    /// As [`execute`](Self::execute), for a caller that speaks no gRPC. The work begins when `input`
+    /// yields [`Frame::Ready`], and ends when `input` does.
+    ///
+    /// # Errors
+    /// As for [`answer`](Self::answer).
+    pub async fn exec_for(
+        &self,
+        who: &Asker,
+        request: &ApiRequest,
+        input: mpsc::Receiver<Frame>,
+    ) -> Result<impl Stream<Item = Frame> + Send + use<>, ApiError> {
+        let call = self.call_of(who, request, Consistency::Linearizable).await?;
+        let piece = |frame: Frame| Ok(ExecPiece { item: Some(Piece::Frame(frame.to_bytes())) });
+        let pieces = ReceiverStream::new(input).map(piece);
+        let mut answers = self.executing(call, pieces).await.map_err(error_of)?;
+        let first = answers.next().await.unwrap_or_else(|| Err(status_of(ending()))).map_err(error_of)?;
+        let Some(Answer::Place(place)) = first.item else {
+            return Err(ApiError::internal("a command without a place"));
+        };
+        of_reply(place)?;
+        Ok(answers.map_while(|answer| match answer.ok()?.item? {
+            Answer::Frame(frame) => Frame::from_bytes(&frame).ok(),
+            Answer::Place(_) => None,
+        }))
+    }
+
+    async fn executing(&self, call: Call, pieces: impl Pieces) -> Result<Answers<ExecReply>, Status> {
         let ApiRequest::Exec { exec, .. } = &call.request else {
             return Err(Status::invalid_argument("this method only runs commands in tasks"));
         };
@@ -116,13 +182,7 @@ impl Control {
     }
 
     /// Puts the client's stream and the agent's together.
-    fn carry(
-        &self,
-        call: Call,
-        reply: Reply,
-        held: Held,
-        pieces: Streaming<ExecPiece>,
-    ) -> Answers<ExecReply> {
+    fn carry(&self, call: Call, reply: Reply, held: Held, pieces: impl Pieces) -> Answers<ExecReply> {
         let ApiResponse::Exec(place) = &reply.response else {
             return refusal(ApiError::internal("a command without a place"));
         };
@@ -137,21 +197,20 @@ impl Control {
         let who = call.identity.clone();
         tokio::spawn(async move {
             let began = Instant::now();
-            let (outcome, unheard) = tokio::select! {
+            let outcome = tokio::select! {
                 outcome = output(from_agent, &client) => outcome,
-                () = input(pieces, to_agent) => (GONE.to_owned(), false),
+                () = input(pieces, to_agent) => End::ClientGone,
                 // While the command does not take its input, only this tells.
-                () = client.closed() => (GONE.to_owned(), false),
-                why = unwelcome(held) => (why, true),
+                () = client.closed() => End::ClientGone,
+                why = unwelcome(held) => End::Interrupted(why),
             };
             drop(expected);
-            if unheard {
-                let last = answer(Frame::Failed(outcome.clone()).to_bytes());
+            if let End::Interrupted(why) = &outcome {
+                let last = answer(Frame::Interrupted(why.clone()).to_bytes());
                 let _ = timeout(LAST_WORD, client.send(Ok(last))).await;
             }
             drop(client);
-            let done = outcome == DONE;
-            let outcome = noted(&outcome, began);
+            let (done, outcome) = (outcome.is_success(), noted(&outcome.to_string(), began));
             let end = ExecEnd::new(who, &verb, &task);
             let end = ExecEnd { request, volume, node, done, declared, outcome, ..end };
             let _ = ended.send(ApiRequest::NoteExec(Box::new(end))).await;
@@ -161,8 +220,6 @@ impl Control {
     }
 }
 
-const GONE: &str = "ended: its client went away";
-const DONE: &str = "exit code 0";
 /// Bytes of a list of snapshots, and how many of them managers choose from.
 const MAX_LIST: usize = 8 << 20;
 const MAX_SNAPSHOTS: usize = 1_000;
@@ -193,7 +250,7 @@ pub async fn attend(execs: Execs, streams: Vec<(NodeId, u64)>, mut end: Box<Exec
         [list] if end.verb == DataTask::List.verb() => newest(list),
         _ => Ok(Vec::new()),
     });
-    end.outcome = noted(snapshots.as_ref().err().map_or(DONE, |why| why), began);
+    end.outcome = noted(snapshots.as_ref().err().unwrap_or(&End::Exited(0).to_string()), began);
     (end.done, end.snapshots) = (snapshots.is_ok(), snapshots.unwrap_or_default());
     let _ = execs.ended.send(ApiRequest::NoteExec(end)).await;
 }
@@ -223,11 +280,11 @@ async fn listen(
         }
         (said, complaint)
     };
-    let (outcome, (said, complaint)) = tokio::join!(async move { output(frames, &client).await.0 }, reading);
+    let (outcome, (said, complaint)) = tokio::join!(async move { output(frames, &client).await }, reading);
     match String::from_utf8_lossy(&complaint).trim() {
-        _ if outcome == DONE => Ok(said),
-        why if !why.is_empty() && outcome.starts_with("exit code") => Err(format!("{outcome}: {why}")),
-        _ => Err(outcome),
+        _ if outcome.is_success() => Ok(said),
+        why if !why.is_empty() && matches!(outcome, End::Exited(_)) => Err(format!("{outcome}: {why}")),
+        _ => Err(outcome.to_string()),
     }
 }
 
@@ -242,35 +299,33 @@ fn noted(outcome: &str, began: Instant) -> String {
     format!("{}, after {} s", cut(outcome, MAX_TEXT - ROOM), began.elapsed().as_secs())
 }
 
-/// Sends what comes from the agent, to the last frame; how it ended, and whether the client has still to be told.
-async fn output(
-    mut frames: mpsc::Receiver<Bytes>,
-    client: &mpsc::Sender<Result<ExecReply, Status>>,
-) -> (String, bool) {
+/// Sends what comes from the agent, to the last frame.
+async fn output(mut frames: mpsc::Receiver<Bytes>, client: &mpsc::Sender<Result<ExecReply, Status>>) -> End {
     let Ok(mut next) = timeout(OPENS_WITHIN, frames.recv()).await else {
-        return ("the node does not answer".into(), true);
+        return End::Interrupted(message!(ExecNodeSilent));
     };
     while let Some(frame) = next {
         let end = match Frame::from_bytes(&frame) {
-            Ok(Frame::Exited(code)) => Some(format!("exit code {code}")),
-            Ok(Frame::Failed(why)) => Some(why),
+            Ok(Frame::Exited(code)) => Some(End::Exited(code)),
+            Ok(Frame::Failed(why)) => Some(End::Failed(why)),
+            Ok(Frame::Interrupted(why)) => Some(End::Failed(why.to_string())),
             Ok(_) => None,
-            Err(error) => return (format!("the node's answer is not understood: {error}"), true),
+            Err(error) => return End::Interrupted(message!(ExecFrameUnreadable { error })),
         };
         if client.send(Ok(answer(frame))).await.is_err() {
-            return (GONE.into(), false);
+            return End::ClientGone;
         }
         if let Some(end) = end {
-            return (end, false);
+            return end;
         }
         next = frames.recv().await;
     }
-    (NODE_LOST.into(), true)
+    End::Interrupted(message!(ExecNodeLost))
 }
 
 /// Sends what comes from the client; returns when it has gone.
-async fn input(mut pieces: Streaming<ExecPiece>, agent: mpsc::Sender<Bytes>) {
-    while let Ok(Some(piece)) = pieces.message().await {
+async fn input(mut pieces: impl Pieces, agent: mpsc::Sender<Bytes>) {
+    while let Some(Ok(piece)) = pieces.next().await {
         match piece.item {
             Some(Piece::Frame(frame)) if frame.len() <= MAX_FRAME => {
                 if agent.send(frame).await.is_err() {
@@ -284,13 +339,13 @@ async fn input(mut pieces: Streaming<ExecPiece>, agent: mpsc::Sender<Bytes>) {
 }
 
 /// Hands on what the client sends to another manager.
-async fn pour(mut pieces: Streaming<ExecPiece>, onward: mpsc::Sender<ExecPiece>) {
+async fn pour(mut pieces: impl Pieces, onward: mpsc::Sender<ExecPiece>) {
     loop {
         let piece = tokio::select! {
-            piece = pieces.message() => piece,
+            piece = pieces.next() => piece,
             () = onward.closed() => return,
         };
-        let Ok(Some(piece)) = piece else { return };
+        let Some(Ok(piece)) = piece else { return };
         if onward.send(piece).await.is_err() {
             return;
         }
@@ -298,9 +353,9 @@ async fn pour(mut pieces: Streaming<ExecPiece>, onward: mpsc::Sender<ExecPiece>)
 }
 
 /// Returns when whoever runs the command may not do so any more.
-async fn unwelcome(mut held: Held) -> String {
+async fn unwelcome(mut held: Held) -> Message {
     match held.answers.recv().await {
-        Some(Err(error)) => format!("ended: {}", error.message),
+        Some(Err(error)) => message!(ExecRevoked { cause: error.message }),
         // Nobody will take it away.
         _ => std::future::pending().await,
     }

@@ -431,7 +431,13 @@ impl Control {
             }
             (identity, false) => (identity, None),
         };
-        let request = ApiRequest::from_bytes(&raw.request).map_err(malformed)?;
+        let request = ApiRequest::from_bytes(&raw.request).map_err(|error| match &*raw.version {
+            "" | crate::VERSION => malformed(error),
+            other => Status::invalid_argument(format!(
+                "managers of version {} do not understand this request of orchctl {other}; use orchctl {0}",
+                crate::VERSION
+            )),
+        })?;
         // Whoever was removed may read nothing, but its changes go to the leader, whose refusals are on record.
         if request.is_read() {
             admitted?;

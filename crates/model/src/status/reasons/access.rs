@@ -5,6 +5,7 @@ macro_rules! access { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next!
     AboutNode { node: String, why: Message } => "node {node} {why}";
     AskOwningTeam { cause: Message, command: String } => "{cause}, or its team for `{command}`";
     BeyondToken { token: String, why: Message } => "{token} does not allow this: {why}";
+    CertificateForBrowser => "a dashboard session gets no certificate; use orchctl login";
     CertificateRequired { identity: String } =>
         "{identity} may only join or log in; for this it needs a certificate";
     CertificateWithIdToken { identity: String } =>

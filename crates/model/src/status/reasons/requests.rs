@@ -54,7 +54,6 @@ macro_rules! requests { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     LeaderUnreachable { member: String, address: String, detail: String } =>
         "the leader, manager {member} at {address}, does not answer: {detail}";
     LoginOver => "this login is over: log in again";
-    LogsIncomplete { detail: String } => "{detail}";
     MalformedRequest { detail: String } => "{detail}";
     ManagerShuttingDown => "this manager is shutting down: ask another one";
     ManagerStarting => "this manager has only just started";

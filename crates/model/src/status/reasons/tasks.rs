@@ -22,6 +22,20 @@ macro_rules! tasks { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next! 
         "has ended {count} times within {seconds} s{}",
         when(restarts, format_args!(" ({restarts} in all)"));
     EngineFailed { detail: String, kind: String } => "{detail}";
+    ExecAgentStops => "ended: the agent of its node stops";
+    ExecChannelUnknown => "a message must be binary and begin with channel 0, 4 or 255";
+    ExecContainerGone => "ended: the task's container is gone";
+    ExecFailed { detail: String } => "{detail}";
+    ExecFrameUnreadable { error: String } => "the node's answer is not understood: {error}";
+    ExecIdle { limit: String } => "ended: nothing was read or written for {limit}";
+    ExecLeaderLost => "the connection to the leader broke";
+    ExecNodeLost => "the connection to the node broke";
+    ExecNodeSilent => "the node does not answer";
+    ExecOutputIncomplete { code: String } =>
+        "the command ended with exit code {code}, but the engine may have dropped the end of its output \
+         before the agent could read it";
+    ExecRevoked { cause: Message } => "ended: {cause}";
+    ExecTimeLimit { limit: String } => "ended: it may take {limit} and has not come to its end";
     ExitCode { code: String } => "exit code {code}";
     ExitCodeOutOfMemory { code: String } => "exit code {code}, out of memory";
     Exited { code: String } => "exited with code {code}";
