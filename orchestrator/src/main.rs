@@ -37,6 +37,7 @@ mod rejections;
 mod renewal;
 mod rest;
 mod router;
+mod server;
 mod shared;
 mod storage;
 mod streams;

@@ -565,7 +565,14 @@ mod tests {
             updated: at,
             removing: false,
         };
-        let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+        let row = ServiceRow {
+            service,
+            healthy: 1,
+            running: 1,
+            wanted: 1,
+            completed: 0,
+            conditions: model::status::Conditions::default(),
+        };
         let team: UserRole = "team:db-dump".parse().expect("a role");
         let rights =
             [Verb::Logs, Verb::Scale].map(|verb| Right { verb, extent: Extent::Only(vec![team.clone()]) });

@@ -4,7 +4,10 @@
 //! such. A field that is not known is refused with its path, and so is every value of a wrong type, all at once: each
 //! field is tried alone in an otherwise empty declaration. What equals the default is not printed.
 
+pub mod kinds;
+pub mod operations;
 mod problems;
+mod service_units;
 pub mod swarm;
 pub mod units;
 
@@ -22,61 +25,11 @@ use serde_json::{Map, Value, json};
 
 use model::cluster::declared::Unit;
 pub use problems::Problems;
+pub use service_units::SERVICE_UNITS;
 
 /// Why the bearer of a deploy token is given no declaration.
 pub const PARTIAL: &str = "a deploy token sees only a part of its service, and applying that would \
     remove the rest: look with orchctl service inspect, or export it as an operator";
-
-const DURATIONS: &[&str] = &[
-    "template.container.stop_grace",
-    "template.container.drain",
-    "template.container.lease",
-    "ports[].http.try_timeout",
-    "ports[].http.slow_start",
-    "ports[].http.timeout",
-    "template.container.healthcheck.interval",
-    "template.container.healthcheck.timeout",
-    "template.container.healthcheck.start_period",
-    "template.container.healthcheck.start_interval",
-    "template.container.probes.start_deadline",
-    "template.container.probes.restart_after",
-    "template.container.probes.diagnosis.within",
-    "template.container.probes.remedy.within",
-    "template.container.on_standby.within",
-    "template.container.on_resume.within",
-    "template.container.probes.startup.interval",
-    "template.container.probes.startup.timeout",
-    "template.container.probes.warm_up.interval",
-    "template.container.probes.warm_up.timeout",
-    "template.container.probes.readiness.interval",
-    "template.container.probes.readiness.timeout",
-    "template.container.probes.liveness.interval",
-    "template.container.probes.liveness.timeout",
-    "template.restart.delay",
-    "template.restart.max_delay",
-    "template.restart.window",
-    "template.restart.stable_after",
-    "failover.after",
-    "update.delay",
-    "update.monitor",
-    "update.progress_deadline",
-    "update.standby",
-    "update.deadline",
-    "update.canary.soak",
-    "update.pre_deploy.timeout",
-    "job.deadline",
-    "job.keep",
-];
-/// Fields that hold a share of requests, such as `1/100`.
-pub const SHARES: &[&str] = &["ports[].http.log"];
-/// Fields of a declaration that hold a size, such as `512MiB`, by path.
-pub const SIZES: &[&str] = &[
-    "template.container.resources.memory_limit",
-    "template.container.resources.memory_reserve",
-    "template.container.log.max_size",
-    "template.container.runtime.shm_size",
-    "template.container.mounts[].source.tmpfs.size",
-];
 
 /// What a tree says.
 #[derive(Debug)]
@@ -226,9 +179,7 @@ fn visit(value: &mut Value, path: &mut String, act: &mut impl FnMut(&str, &mut V
 
 /// The unit of a field of a service's declaration.
 fn service_unit(path: &str) -> Option<Unit> {
-    [(DURATIONS, Unit::Duration), (SIZES, Unit::Size), (SHARES, Unit::Share)]
-        .into_iter()
-        .find_map(|(paths, unit)| paths.contains(&path).then_some(unit))
+    SERVICE_UNITS.iter().find_map(|(known, unit)| (*known == path).then_some(*unit))
 }
 
 /// `"1m30s"` and `"512MiB"` become what the model reads, in the fields that have a unit; lists have `[]` in their paths. What cannot

@@ -7,8 +7,8 @@
 //! Every type is encoded with its field names, so that an older program skips fields that it does not know and a newer
 //! one fills what is missing with the default; a change of meaning needs a new field or a new format version.
 //!
-//! Read in this order: [`id`], [`time`], [`service`], [`rollout`], [`release`], [`hook`], [`job`], [`cron`], [`container`], [`counted`], [`security`], [`probe`], [`network`], [`placement`], [`node`], [`task`], [`declared`], [`cluster`], [`sealed`], [`item`], [`template`], [`volume`], [`share`], [`registry`], [`signature`], [`policy`], [`access`], [`deployer`],
-//! [`route`], [`acme`], [`command`], [`session`], [`request`], [`status`], [`event`], [`identity`], [`audit`], [`validate`], [`hidden`], [`printable`], [`version`], [`legacy`].
+//! Start with [`service`] and [`node`], then [`request`] (what clients ask), [`command`] (what the log
+//! keeps) and [`status`] (reasons and conditions). [`legacy`] reads what earlier releases stored.
 
 /// Text for people is what is stored: serde writes a variant's name into a formatter.
 macro_rules! display_as_stored {

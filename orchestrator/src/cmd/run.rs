@@ -16,9 +16,7 @@ use model::{
 use proto::v1::{agents_server::AgentsServer, control_server::ControlServer, peers_server::PeersServer};
 use rpc::{
     local::LocalIncoming,
-    tls::{
-        CertReloader, ClientTls, Connections, Incoming, PING_INTERVAL, PING_TIMEOUT, ServerTls, with_port,
-    },
+    tls::{CertReloader, ClientTls, Connections, Incoming, ServerTls, with_port},
 };
 use seal::Keyring;
 use tokio::{
@@ -46,7 +44,7 @@ use crate::{
     rejections,
     rejections::Rejections,
     renewal::Renewal,
-    router,
+    router, server,
     shared::{MAX_MESSAGE, Shared, now},
     storage,
     storage::{Storage, Written},
@@ -258,7 +256,7 @@ async fn serve(
     incoming: Incoming,
     (metrics, backups): (Option<TcpListener>, Option<(ClusterId, Schedule)>),
     stop: CancellationToken,
-) -> Result<()> {
+) {
     let control = Arc::new(Control { context: context.clone(), member, forwarder: Forwarder::new(tls) });
     let docker = docker::router(control.clone()).layer(MapRequestLayer::new(router::read_to_end));
     let agents = Agents { context: context.clone(), docker };
@@ -283,15 +281,8 @@ async fn serve(
     let grpc = Routes::new(bounded!(ControlServer::from_arc(control.clone()), MAX_CALL))
         .add_service(bounded!(AgentsServer::new(agents), MAX_MESSAGE))
         .add_service(bounded!(PeersServer::new(peers), MAX_MESSAGE));
-    let served = tonic::transport::Server::builder()
-        .accept_http1(true)
-        .http2_keepalive_interval(Some(PING_INTERVAL))
-        .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .add_routes(router::beside(grpc, control))
-        .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())
-        .await;
+    server::serve(incoming, router::beside(grpc, control), true, stop).await;
     drop((telling, backing_up));
-    served.context("the server failed")
 }
 
 /// Serves root on this machine. A manager that cannot do so says it and goes on: everybody else reaches it.
@@ -309,16 +300,11 @@ fn serve_local(
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
         let routes = router::beside(Routes::new(grpc), control);
-        let server = tonic::transport::Server::builder().accept_http1(true).add_routes(routes);
-        let served = match incoming {
-            Ok(incoming) => {
-                let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
-                served.await.map_err(|error| error.to_string())
+        match incoming {
+            Ok(incoming) => server::serve(incoming, routes, false, stop).await,
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "no local socket: root here has no way in without a certificate");
             }
-            Err(error) => Err(error.to_string()),
-        };
-        if let Err(error) = served {
-            tracing::warn!(path = %path.display(), error, "no local socket: root here has no way in without a certificate");
         }
     })
 }

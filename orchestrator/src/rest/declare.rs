@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use declaration::Problems;
+use declaration::{Problems, kinds::Is};
 use model::{
     access::{DEFAULT_LIFE, UserChange, UserRole, UserSpec},
     cluster::{Object, ObjectKind, declared::Unit, sealed::Clear},
@@ -27,10 +27,7 @@ use model::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::{
-    kind::{Is, Kind},
-    unexpected,
-};
+use super::{kind::Kind, unexpected};
 use crate::http::{Caller, Refusal};
 
 /// A secret or config with its value, which is text or, where it is none, base64.
@@ -85,7 +82,9 @@ impl Kind {
 
     fn unit(&self, path: &str) -> Option<Unit> {
         match (self.is, path) {
-            (Is::User, "life") | (Is::Cron, "missed.run-once") => Some(Unit::Duration),
+            (Is::Object(ObjectKind::User), "life") | (Is::Object(ObjectKind::Cron), "missed.run-once") => {
+                Some(Unit::Duration)
+            }
             (Is::Object(kind), _) => kind.units().iter().find(|(of, _)| *of == path).map(|(_, unit)| *unit),
             _ => None,
         }
@@ -93,17 +92,17 @@ impl Kind {
 
     fn whole(&self, tree: Value) -> serde_json::Result<Value> {
         match self.is {
+            Is::Object(ObjectKind::Cron) => whole::<CronSpec>(tree),
+            Is::Object(ObjectKind::Network) => whole::<NetworkSpec>(tree),
+            Is::Object(ObjectKind::Item(_)) => whole::<DeclaredItem>(tree),
+            Is::Node => whole::<DeclaredNode>(tree),
+            Is::Object(ObjectKind::User) => whole::<DeclaredUser>(tree),
+            Is::Service => whole::<ServiceSpec>(tree),
             Is::Object(kind) => {
                 let object = serde_json::from_value::<Object>(json!({ kind.word(): tree }))?;
                 Ok(serde_json::to_value(object)?[kind.word()].take())
             }
-            Is::Cron => whole::<CronSpec>(tree),
-            Is::Network => whole::<NetworkSpec>(tree),
-            Is::Item(_) => whole::<DeclaredItem>(tree),
-            Is::Node => whole::<DeclaredNode>(tree),
-            Is::User => whole::<DeclaredUser>(tree),
-            Is::Service => whole::<ServiceSpec>(tree),
-            Is::Task | Is::Manager => Ok(tree),
+            Is::Task | Is::Manager | Is::JoinToken | Is::Joiner => Ok(tree),
         }
     }
 
@@ -119,7 +118,10 @@ impl Kind {
         if let Some(fields) = tree.as_object_mut() {
             left.iter().for_each(|field| _ = fields.remove(**field));
         }
-        let job = tree.as_object_mut().filter(|_| self.is == Is::Cron).and_then(|cron| cron.remove("job"));
+        let job = tree
+            .as_object_mut()
+            .filter(|_| self.is == Is::Object(ObjectKind::Cron))
+            .and_then(|cron| cron.remove("job"));
         declaration::read_units(&mut tree, |path| self.unit(path), &mut problems);
         let mut whole = match self.whole(tree.clone()) {
             Ok(whole) => whole,
@@ -138,7 +140,7 @@ impl Kind {
             }
             None => {}
         }
-        if matches!(self.is, Is::Item(_)) {
+        if matches!(self.is, Is::Object(ObjectKind::Item(_))) {
             take_value(&mut whole, &mut problems);
         }
         left.into_iter().for_each(|field| whole[field] = Value::Null);
@@ -148,8 +150,8 @@ impl Kind {
     /// The fields that stay as they are when a declaration leaves them out.
     fn kept(&self) -> &'static [&'static str] {
         match self.is {
-            Is::Cron => &["suspended"],
-            Is::Item(_) => &["labels", "template"],
+            Is::Object(ObjectKind::Cron) => &["suspended"],
+            Is::Object(ObjectKind::Item(_)) => &["labels", "template"],
             _ => &[],
         }
     }
@@ -214,7 +216,8 @@ impl Kind {
     /// The reader's message quotes what it found. Of the kinds that have passwords, only what it
     /// expected is told.
     fn without_secret(&self, error: &serde_json::Error) -> String {
-        let has_secrets = matches!(self.is, Is::Item(ItemKind::Secret) | Is::Object(ObjectKind::Registry));
+        let has_secrets =
+            matches!(self.is, Is::Object(ObjectKind::Item(ItemKind::Secret) | ObjectKind::Registry));
         let error = error.to_string();
         match error.rsplit_once(", expected ").filter(|_| has_secrets) {
             Some((_, expected)) => format!("expected {expected}"),
@@ -230,12 +233,12 @@ impl Kind {
         let object = self.object(item);
         let mut tree = object.get("spec").unwrap_or(object).clone();
         match self.is {
-            Is::User => tree["disabled"] = (object["disabled"] == true).into(),
-            Is::Item(kind) => {
+            Is::Object(ObjectKind::User) => tree["disabled"] = (object["disabled"] == true).into(),
+            Is::Object(ObjectKind::Item(kind)) => {
                 tree.as_object_mut().map(|fields| fields.remove("kind"));
                 if kind == ItemKind::Config {
                     let question = Question::GetItem { kind, name: self.name(item) };
-                    let whole: ItemView = caller.look(question).await?.try_into()?;
+                    let whole: ItemView = caller.read_state(question).await?.try_into()?;
                     if let Some(value) = whole.value {
                         put_value(&mut tree, value.reveal());
                     }
@@ -255,10 +258,13 @@ impl Kind {
     /// A whole declaration for people: its kind and name, and what differs from the defaults, without secrets.
     pub fn shown(&self, whole: &Value) -> Value {
         let mut tree = whole.clone();
-        let job = tree.as_object_mut().filter(|_| self.is == Is::Cron).and_then(|cron| cron.remove("job"));
+        let job = tree
+            .as_object_mut()
+            .filter(|_| self.is == Is::Object(ObjectKind::Cron))
+            .and_then(|cron| cron.remove("job"));
         let name = tree.as_object_mut().and_then(|fields| fields.remove(self.name_field()));
         match self.is {
-            Is::Item(ItemKind::Secret) => {
+            Is::Object(ObjectKind::Item(ItemKind::Secret)) => {
                 tree["value"].take();
                 tree["value_base64"].take();
             }
@@ -275,7 +281,7 @@ impl Kind {
         }
         if self.is != Is::Service {
             let mut default = self.whole(json!({})).unwrap_or_default();
-            if self.is == Is::User {
+            if self.is == Is::Object(ObjectKind::User) {
                 default["disabled"] = false.into();
             }
             // First, or half of a duration would equal the default.
@@ -296,7 +302,7 @@ impl Kind {
     pub fn fill(&self, wanted: &mut Value, present: Option<&Value>) {
         let none = json!({});
         let present = present.unwrap_or(&none);
-        if matches!(self.is, Is::Item(_)) {
+        if matches!(self.is, Is::Object(ObjectKind::Item(_))) {
             for (field, default) in [("labels", json!({})), ("template", json!(false))] {
                 if wanted[field].is_null() {
                     wanted[field] = present.get(field).cloned().unwrap_or(default);
@@ -304,14 +310,16 @@ impl Kind {
             }
         }
         match self.is {
-            Is::User if wanted["disabled"].is_null() => {
+            Is::Object(ObjectKind::User) if wanted["disabled"].is_null() => {
                 wanted["disabled"] = (present["disabled"] == true).into();
             }
             // Whoever suspended it had a reason.
-            Is::Cron if wanted["suspended"].is_null() => {
+            Is::Object(ObjectKind::Cron) if wanted["suspended"].is_null() => {
                 wanted["suspended"] = (present["suspended"] == true).into();
             }
-            Is::Item(_) if wanted["value"].is_null() && wanted["value_base64"].is_null() => {
+            Is::Object(ObjectKind::Item(_))
+                if wanted["value"].is_null() && wanted["value_base64"].is_null() =>
+            {
                 wanted["value"] = present["value"].clone();
                 wanted["value_base64"] = present["value_base64"].clone();
             }
@@ -326,16 +334,15 @@ impl Kind {
     pub fn changes(&self, wanted: &Value, present: Option<&Value>) -> Result<Vec<Question>, Refusal> {
         let only = |question| Ok(vec![question]);
         match (self.is, present) {
-            (Is::Object(ObjectKind::DeployBinding) | Is::Network, Some(present)) => {
+            (Is::Object(ObjectKind::DeployBinding | ObjectKind::Network), Some(present)) => {
                 self.stay(wanted, present, |_| true).map(|()| Vec::new())
             }
-            (Is::Object(kind), _) => {
-                let object = read_back(&json!({ kind.word(): wanted }))?;
-                only(Question::Put { object, expected: None, check: false })
+
+            (Is::Object(ObjectKind::Cron), _) => only(Question::put(Object::Cron(read_back(wanted)?))),
+            (Is::Object(ObjectKind::Network), None) => {
+                only(Question::put(Object::Network(read_back(wanted)?)))
             }
-            (Is::Cron, _) => only(Question::put(Object::Cron(read_back(wanted)?))),
-            (Is::Network, None) => only(Question::put(Object::Network(read_back(wanted)?))),
-            (Is::Item(kind), _) => {
+            (Is::Object(ObjectKind::Item(kind)), _) => {
                 let item: DeclaredItem = read_back(wanted)?;
                 if let Some(present) = present {
                     self.stay(wanted, present, |field| !field.starts_with("value"))?;
@@ -374,8 +381,13 @@ impl Kind {
                 let message = message!(NodeNotJoined { wanted: wanted["name"] });
                 Err(ApiError::new(ErrorCode::NotFound, message).into())
             }
-            (Is::User, _) => user_changes(read_back(wanted)?, present.map(read_back).transpose()?),
-            (Is::Service | Is::Task | Is::Manager, _) => Err(unexpected().into()),
+            (Is::Object(ObjectKind::User), _) => {
+                user_changes(read_back(wanted)?, present.map(read_back).transpose()?)
+            }
+            (Is::Object(kind), _) => only(Question::put(read_back(&json!({ kind.word(): wanted }))?)),
+            (Is::Service | Is::Task | Is::Manager | Is::JoinToken | Is::Joiner, _) => {
+                Err(unexpected().into())
+            }
         }
     }
 

@@ -1,93 +1,33 @@
-//! The kinds of objects: the one table of their words and paths, and how each is listed and found.
+//! How the objects of each kind are listed, found and deleted.
 
 use ::http::HeaderMap;
+use std::ops::Deref;
+
+use declaration::kinds::Is;
 use model::{
-    cluster::ObjectKind,
     id::Generation,
     message,
     request::{ApiError, ErrorCode, NodeView, Request as Question, Response, TaskFilter},
-    service::item::ItemKind,
 };
 use serde_json::{Value, json};
 
-use super::{Expected, check, expected, invalid, unexpected};
+use super::{Expected, check, expected, invalid, missing, unexpected};
 use crate::http::{Caller, Refusal};
 
-/// What a kind is to the managers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Is {
-    /// What is declared, listed and deleted like all others of its sort.
-    Object(ObjectKind),
-    Service,
-    Cron,
-    Network,
-    Item(ItemKind),
-    Node,
-    User,
-    Task,
-    Manager,
-}
-
-/// A kind of object as a path.
+/// A row of the table of kinds, with what the managers do for it.
 #[derive(Debug, Clone, Copy)]
-pub struct Kind {
-    pub is: Is,
-    /// One of them, as `kind` in a declaration.
-    pub word: &'static str,
-    pub path: &'static str,
-    /// What people who know Docker or Kubernetes call it.
-    short: &'static [&'static str],
-    /// Where an item of the list has the object itself, and this its name.
-    pub object: &'static str,
-    name: &'static str,
+pub struct Kind(declaration::kinds::Kind);
+
+impl Deref for Kind {
+    type Target = declaration::kinds::Kind;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
-/// In an order in which they can be declared: what is named by others comes before them.
-const KINDS: &[Kind] = &[
-    object(ObjectKind::Policy, &["pol"], "", "/spec/name"),
-    object(ObjectKind::Registry, &["reg"], "", "/host"),
-    object(ObjectKind::Issuer, &[], "", "/name"),
-    kind(Is::User, "user", "users", &[], "", "/spec/name"),
-    kind(Is::Network, "network", "networks", &["net"], "/network", "/spec/name"),
-    kind(Is::Item(ItemKind::Secret), "secret", "secrets", &[], "", "/spec/name"),
-    kind(Is::Item(ItemKind::Config), "config", "configs", &["cm", "configmap"], "", "/spec/name"),
-    object(ObjectKind::Volume, &["vol", "pv"], "", "/spec/name"),
-    object(ObjectKind::Share, &[], "", "/spec/name"),
-    object(ObjectKind::Alert, &[], "/alert", "/spec/name"),
-    object(ObjectKind::AcmeAuthority, &["acme"], "/authority", "/spec/name"),
-    kind(Is::Node, "node", "nodes", &["no"], "/node", "/facts/hostname"),
-    object(ObjectKind::Freeze, &[], "/freeze", "/spec/name"),
-    kind(Is::Service, "service", "services", &["svc", "deploy", "deployment"], "/service", "/spec/name"),
-    kind(Is::Cron, "cron", "crons", &["cj", "cronjob"], "", "/spec/name"),
-    object(ObjectKind::DeployBinding, &[], "", "/spec/name"),
-    kind(Is::Task, "task", "tasks", &["po", "pod"], "/task", "/id"),
-    kind(Is::Manager, "manager", "managers", &[], "/member", "/id"),
-];
-
-const fn kind(
-    is: Is,
-    word: &'static str,
-    path: &'static str,
-    short: &'static [&'static str],
-    object: &'static str,
-    name: &'static str,
-) -> Kind {
-    Kind { is, word, path, short, object, name }
-}
-
-const fn object(
-    of: ObjectKind,
-    short: &'static [&'static str],
-    object: &'static str,
-    name: &'static str,
-) -> Kind {
-    kind(Is::Object(of), of.word(), of.path(), short, object, name)
-}
-
-/// All kinds. An object needs no row above if it names no other and is shown as it was declared.
 fn kinds() -> impl Iterator<Item = Kind> {
-    let plain = ObjectKind::PLAIN.iter().filter(|of| KINDS.iter().all(|kind| kind.is != Is::Object(**of)));
-    KINDS.iter().copied().chain(plain.map(|of| object(*of, &[], "", "/spec/name")))
+    declaration::kinds::all().map(Kind)
 }
 
 impl Kind {
@@ -110,47 +50,42 @@ impl Kind {
         json!({ "paths": paths, "kinds": kinds().map(shown).collect::<Vec<_>>() })
     }
 
-    /// Whether somebody declares them; others come and end by themselves.
-    pub fn is_declared(&self) -> bool {
-        !matches!(self.is, Is::Task | Is::Manager)
-    }
-
     /// What lists them.
     pub fn list(&self) -> Question {
         match self.is {
             Is::Object(kind) => Question::List(kind),
             Is::Service => Question::ListServices,
-            Is::Cron => Question::List(ObjectKind::Cron),
-            Is::Network => Question::List(ObjectKind::Network),
-            Is::Item(kind) => Question::List(ObjectKind::Item(kind)),
             Is::Node => Question::ListNodes,
-            Is::User => Question::List(ObjectKind::User),
             Is::Task => Question::ListTasks(TaskFilter::default()),
             Is::Manager => Question::ListMembers,
+            Is::JoinToken => Question::ListTokens,
+            Is::Joiner => Question::ListJoiners,
         }
     }
 
-    /// What ends one; `None`: it ends otherwise.
-    pub fn delete(&self, name: String) -> Option<Question> {
-        match self.is {
-            Is::Object(kind) => Some(Question::Delete { kind, name }),
-            Is::Service => Some(Question::RemoveService(name)),
-            Is::Cron => Some(Question::delete(ObjectKind::Cron, name)),
-            Is::Network => Some(Question::delete(ObjectKind::Network, name)),
-            Is::Item(kind) => Some(Question::Delete { kind: ObjectKind::Item(kind), name }),
-            Is::Node => Some(Question::RemoveNode { node: name, force: false }),
-            Is::User => Some(Question::delete(ObjectKind::User, name)),
-            Is::Task | Is::Manager => None,
-        }
+    /// The request that deletes an object. `force`: a node although it is up.
+    ///
+    /// # Errors
+    /// No object of this kind can have the name.
+    pub fn delete(&self, name: &str, force: bool) -> Result<Question, Refusal> {
+        let question = match self.is {
+            Is::Object(kind) => Some(Question::delete(kind, name)),
+            Is::Service => Some(Question::RemoveService(name.to_owned())),
+            Is::Node => Some(Question::RemoveNode { node: name.to_owned(), force }),
+            Is::Manager => name.parse().ok().map(Question::RemoveMember),
+            Is::JoinToken => name.parse().ok().map(Question::RevokeToken),
+            Is::Task | Is::Joiner => None,
+        };
+        question.ok_or_else(|| missing(self.path, name))
     }
 
     /// What is listed, as it is known here.
     pub fn object<'a>(&self, item: &'a Value) -> &'a Value {
-        item.pointer(self.object).unwrap_or(&Value::Null)
+        item.pointer(self.object_at).unwrap_or(&Value::Null)
     }
 
     pub fn name(&self, item: &Value) -> String {
-        match self.object(item).pointer(self.name) {
+        match self.object(item).pointer(self.name_at) {
             Some(Value::String(name)) => name.clone(),
             Some(other) => other.to_string(),
             None => String::new(),
@@ -197,19 +132,19 @@ impl Kind {
         Ok(items)
     }
 
-    /// `fresh`: with what was changed through other managers until now.
-    pub async fn find(&self, caller: &Caller, name: &str, fresh: bool) -> Result<Option<Value>, Refusal> {
+    /// The item that has a name.
+    pub async fn find(&self, caller: &Caller, name: &str) -> Result<Option<Value>, Refusal> {
         let question = match self.is {
             // Who follows a task wants to see how it has ended.
             Is::Task => Question::ListTasks(TaskFilter { all: true, ..TaskFilter::default() }),
             _ => self.list(),
         };
-        let mut answer = if fresh { caller.ask(question).await? } else { caller.look(question).await? };
+        let mut answer = caller.read_state(question).await?;
         match &mut answer {
             // `apply` asks for each of hundreds, so the others are not turned into JSON each time.
             Response::Services(rows) => rows.retain(|row| row.service.spec.name == name),
             Response::Tasks(rows) => rows.retain(|row| row.task.id.to_string() == name),
-            // Of a machine that has joined anew, the newer node counts; the other has only its id.
+            // Of a machine that has joined again, the newer node counts; the other has only its id.
             Response::Nodes(views) => {
                 let has_id = |view: &NodeView| view.node.id.to_string() == name;
                 let named = views.drain(..).filter(|view| has_id(view) || view.node.facts.hostname == name);
@@ -239,20 +174,7 @@ impl Kind {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::description::tests::methods, *};
-
-    /// A call that is missing there is added in `crates/declaration/tests/openapi/paths.rs`.
-    #[test]
-    fn every_call_of_every_kind_is_described() {
-        for kind in kinds() {
-            let can_delete = kind.delete(String::new()).is_some();
-            let calls = [("get", true), ("put", kind.is_declared()), ("delete", can_delete)];
-            let calls = calls.into_iter().filter(|(_, is_there)| *is_there).map(|(call, _)| call.to_owned());
-            let path = format!("/v1/{}/{{name}}", kind.path);
-            assert_eq!(methods(&path), calls.collect(), "{path}");
-            assert!(methods(&format!("/v1/{}", kind.path)).contains("get"));
-        }
-    }
+    use super::*;
 
     #[test]
     fn misspelt_field_is_refused_also_when_it_is_empty() {
@@ -277,16 +199,5 @@ mod tests {
             assert_eq!(items, std::slice::from_ref(node));
         }
         assert_eq!(next, None);
-    }
-
-    #[test]
-    fn no_two_kinds_share_a_word() {
-        let mut words: Vec<&str> = kinds()
-            .flat_map(|kind| [kind.word, kind.path].into_iter().chain(kind.short.iter().copied()))
-            .collect();
-        let all = words.len();
-        words.sort_unstable();
-        words.dedup();
-        assert_eq!(words.len(), all);
     }
 }

@@ -3,23 +3,25 @@
 //! A kind of object is a path, such as `/v1/services`; what is listed, read, declared and deleted there goes the way of every other
 //! request, through [`Caller`]. Refusals are problem details (RFC 9457). The generation of an object is its `ETag`.
 //!
-//! Read in this order: this file (paths, parameters, bodies), `kind` (the table of kinds), `objects`
-//! (what can be asked of each), `declare` (from a declaration to a change), `services` (what only
-//! services can), `traffic` (requests over time), `events` and `logs` (what goes on), `session`
-//! (logins of browsers), `description` (what `proto/openapi.json` says of all that).
+//! The routes come from two tables in the crate `declaration`: `kinds` (served by `objects`, `declare`
+//! and `services`) and `operations`.
 
 mod alerts;
+#[cfg(test)]
+mod coverage;
 mod declare;
 mod description;
 mod events;
+mod exec;
 mod kind;
 mod logs;
 mod objects;
+mod operations;
 mod services;
 mod session;
 mod traffic;
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
 use ::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::{
@@ -29,6 +31,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post, put},
 };
+use futures_util::{Stream, StreamExt as _};
 use http::request::Parts;
 use model::{
     access::identity::Identity,
@@ -53,7 +56,7 @@ const UNBUFFERED: (&str, &str) = ("x-accel-buffering", "no");
 
 /// All of it, below `/v1`.
 pub fn router(control: Arc<Control>) -> Router {
-    let paths = Router::new()
+    let paths = operations::routes()
         .route("/", get(objects::kinds))
         .route("/status", get(status))
         .route("/overview", get(overview))
@@ -75,6 +78,8 @@ pub fn router(control: Arc<Control>) -> Router {
         .route("/services/{name}/resume", post(services::resume))
         .route("/nodes/{name}/availability", put(objects::availability))
         .route("/alerts/{name}/test", post(alerts::test))
+        .route("/services/{name}/exec", get(exec::connect))
+        .route("/tasks/{name}/exec", get(exec::connect))
         .route("/{kind}/{name}/why", get(objects::why))
         .route("/{kind}/{name}/logs", get(logs::read))
         .route("/{kind}", get(objects::list))
@@ -134,6 +139,12 @@ fn only_read(message: String) -> Answered {
 /// JSON that was written already.
 fn written(text: Bytes) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], text).into_response()
+}
+
+/// A stream with a JSON object on each line.
+fn json_lines(lines: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let body = Body::from_stream(lines.map(Ok::<_, Infallible>));
+    ([("content-type", "application/x-ndjson"), UNBUFFERED], body).into_response()
 }
 
 fn invalid(message: impl Into<String>) -> Refusal {

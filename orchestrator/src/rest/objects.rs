@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use ::http::{HeaderMap, StatusCode};
 use axum::{Json, body::Body, response::IntoResponse};
+use declaration::kinds::Is;
 use model::{
     cluster::ObjectKind,
     node::Availability,
@@ -14,9 +15,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Answered, Expected, Nothing, Params, Path, body, expected, invalid, json as answer,
-    kind::{Is, Kind},
-    missing, only_read, optional_body, services, tagged,
+    Answered, Expected, Nothing, Params, Path, body, expected, invalid, json as answer, kind::Kind, missing,
+    only_read, optional_body, services, tagged,
 };
 use crate::http::{Caller, Refusal};
 
@@ -52,7 +52,7 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
         }
         list => list,
     };
-    let mut found = caller.look(question).await?;
+    let mut found = caller.read_state(question).await?;
     if let (true, Response::Nodes(views)) = (spec, &mut found) {
         // Of a machine that has joined anew, the name means the newer node.
         views.sort_by_key(|view| Reverse((view.node.joined, view.node.id)));
@@ -64,7 +64,7 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
         // Nobody declared the runs of a cron: applied elsewhere they would run again.
         items.retain(|item| kind.object(item).pointer("/job/cron").is_none_or(Value::is_null));
         // Nor the users that logins make: they cannot be declared.
-        items.retain(|item| kind.is != Is::User || item["origin"].is_null());
+        items.retain(|item| kind.is != Is::Object(ObjectKind::User) || item["origin"].is_null());
     }
     if let Some(label) = &label {
         declaration::selector(label).map_err(|why| invalid(format!("label: {why}")))?;
@@ -78,7 +78,7 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
         if kind.is == Is::Task {
             // A task's are those of its service.
             let services = Kind::of("services")?;
-            let rows = services.items(caller.look(services.list()).await?)?;
+            let rows = services.items(caller.read_state(services.list()).await?)?;
             let labelled = rows.iter().map(|row| services.object(row)).filter(|service| has_label(service));
             let ids: Vec<&Value> = labelled.map(|service| &service["id"]).collect();
             items.retain(|item| ids.contains(&&kind.object(item)["service"]));
@@ -123,7 +123,7 @@ pub async fn read(
     Params(view): Params<View>,
 ) -> Answered {
     let kind = Kind::of(&path)?;
-    let item = kind.find(&caller, &name, false).await?.ok_or_else(|| missing(&path, &name))?;
+    let item = kind.find(&caller, &name).await?.ok_or_else(|| missing(&path, &name))?;
     let generation = kind.generation(&item);
     tagged(generation, if view.spec { declaration(&caller, &kind, &item).await? } else { item })
 }
@@ -134,6 +134,16 @@ pub async fn read(
 pub struct Options {
     /// Say what it would do, and do nothing.
     pub dry_run: bool,
+}
+
+/// How an object is deleted.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Deleting {
+    /// Say what it would do, and do nothing.
+    dry_run: bool,
+    /// Of a node: although it is up.
+    force: bool,
 }
 
 /// How a declaration is taken.
@@ -187,7 +197,7 @@ pub async fn availability(
 ) -> Result<StatusCode, Refusal> {
     if expected(&headers)?.is_some() {
         let kind = Kind::of("nodes")?;
-        kind.check(&headers, &node, kind.find(&caller, &node, true).await?.as_ref())?;
+        kind.check(&headers, &node, kind.find(&caller, &node).await?.as_ref())?;
     }
     let given = serde_json::from_value(body(&mut caller, given).await?);
     let Available { availability } = given.map_err(|error| invalid(format!("the body: {error}")))?;
@@ -208,15 +218,13 @@ pub async fn put(
 ) -> Answered {
     let kind = Kind::of(&path)?;
     if !kind.is_declared() {
-        return only_read(format!(
-            "{path} can be read here, and not declared: they come and end by themselves"
-        ));
+        return only_read(format!("{path} cannot be declared with PUT; /v1/docs lists their operations"));
     }
     // A script whose program has failed sends none, and would take all from the object.
     let declared = optional_body(&mut caller, declared).await?;
     let declared = declared.ok_or_else(|| invalid("the body is empty; {} declares the defaults"))?;
     let mut wanted = kind.read(&name, declared)?;
-    let before = kind.find(&caller, &name, true).await?;
+    let before = kind.find(&caller, &name).await?;
     kind.check(&headers, &name, before.as_ref())?;
     let present = match &before {
         Some(item) => Some(kind.present(&caller, item).await?),
@@ -248,7 +256,7 @@ pub async fn put(
         caller.ask(change).await?;
     }
     // A freeze whose windows are over is gone at once.
-    let Some(item) = kind.find(&caller, &name, true).await? else {
+    let Some(item) = kind.find(&caller, &name).await? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
     let mut response = tagged(kind.generation(&item), item)?;
@@ -296,15 +304,22 @@ pub async fn foresee(
 pub async fn delete(
     caller: Caller,
     Path((path, name)): Path<(String, String)>,
-    Params(options): Params<Options>,
+    Params(options): Params<Deleting>,
     headers: HeaderMap,
 ) -> Answered {
     let kind = Kind::of(&path)?;
-    let Some(question) = kind.delete(name.clone()) else {
+    if !kind.can_be_deleted() {
         return only_read(format!("{path} can be read here, and not deleted"));
-    };
+    }
+    if options.force && kind.is != Is::Node {
+        return Err(invalid("force is a parameter for nodes"));
+    }
+    if options.dry_run && !kind.is_declared() {
+        return Err(invalid(format!("{path} have no dry-run")));
+    }
+    let question = kind.delete(&name, options.force)?;
     if options.dry_run || expected(&headers)?.is_some() {
-        let before = kind.find(&caller, &name, true).await?;
+        let before = kind.find(&caller, &name).await?;
         kind.check(&headers, &name, before.as_ref())?;
         if options.dry_run {
             let before = before.ok_or_else(|| missing(&path, &name))?;

@@ -40,10 +40,8 @@ pub fn shorten(service: &mut Value) {
 }
 
 /// A service of exactly this name: a change must not reach another one whose id begins so.
-async fn find(caller: &Caller, name: &str, fresh: bool) -> Result<Option<ServiceView>, Refusal> {
-    let question = Question::GetService(name.to_owned());
-    let found = if fresh { caller.ask(question).await } else { caller.look(question).await };
-    match found {
+async fn find(caller: &Caller, name: &str) -> Result<Option<ServiceView>, Refusal> {
+    match caller.read_state(Question::GetService(name.to_owned())).await {
         Ok(Answer::Service(view)) => Ok(Some(*view).filter(|view| view.service.spec.name == name)),
         Ok(_) => Err(unexpected().into()),
         Err(error) if error.code == ErrorCode::NotFound => Ok(None),
@@ -64,8 +62,8 @@ fn declaration(spec: &ServiceSpec) -> Value {
     tree
 }
 
-async fn shown(caller: &Caller, name: &str, fresh: bool) -> Answered {
-    let view = find(caller, name, fresh).await?.ok_or_else(|| missing("services", name))?;
+async fn shown(caller: &Caller, name: &str) -> Answered {
+    let view = find(caller, name).await?.ok_or_else(|| missing("services", name))?;
     let declared = declared_at(&view.service);
     let mut view = serde_json::to_value(view).map_err(|error| invalid(error.to_string()))?;
     shorten(&mut view["service"]);
@@ -82,10 +80,10 @@ pub async fn read(caller: Caller, Path(name): Path<String>, Params(view): Params
             )
             .into());
         }
-        let view = find(&caller, &name, false).await?.ok_or_else(|| missing("services", &name))?;
+        let view = find(&caller, &name).await?.ok_or_else(|| missing("services", &name))?;
         return tagged(Some(declared_at(&view.service).0), declaration(&view.service.spec));
     }
-    shown(&caller, &name, false).await
+    shown(&caller, &name).await
 }
 
 /// `GET /v1/services/{name}/releases/{number}`: a release with its declaration, and that of the one before.
@@ -94,7 +92,7 @@ pub async fn release(
     Path((name, number)): Path<(String, u64)>,
     _: Params<Nothing>,
 ) -> Answered {
-    let view = find(&caller, &name, false).await?.ok_or_else(|| missing("services", &name))?;
+    let view = find(&caller, &name).await?.ok_or_else(|| missing("services", &name))?;
     let releases = &view.service.releases;
     let place = releases.iter().position(|release| release.number.0 == number);
     let place = place.ok_or_else(|| missing(&format!("releases of {name}"), &number.to_string()))?;
@@ -142,7 +140,7 @@ pub async fn put(
             // Under its key, the refusal before is the answer to the same request.
             caller.tell_apart(&[attempt]);
         }
-        let before = find(&caller, &name, true).await?.map(|view| view.service);
+        let before = find(&caller, &name).await?.map(|view| view.service);
         check(&headers, &name, before.as_ref().map(declared_at))?;
         let spec = before
             .as_ref()
@@ -163,7 +161,7 @@ pub async fn put(
         }
         match caller.ask(change).await {
             Ok(_) => {
-                let mut response = shown(&caller, &name, true).await?;
+                let mut response = shown(&caller, &name).await?;
                 if before.is_none() {
                     *response.status_mut() = StatusCode::CREATED;
                 }
@@ -171,7 +169,7 @@ pub async fn put(
             }
             Err(error) if error.code == ErrorCode::Conflict => {
                 // A release under way took its next step between the question and the change.
-                let now = find(&caller, &name, true).await?.map(|view| view.service.generation);
+                let now = find(&caller, &name).await?.map(|view| view.service.generation);
                 if now == before.map(|service| service.generation) {
                     return Err(error.into());
                 }
@@ -190,7 +188,7 @@ pub async fn delete(
     Params(options): Params<Options>,
     headers: HeaderMap,
 ) -> Answered {
-    let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
+    let view = find(&caller, &name).await?.ok_or_else(|| missing("services", &name))?;
     check(&headers, &name, Some(declared_at(&view.service)))?;
     let change = Question::RemoveService(name);
     if options.dry_run {
@@ -296,7 +294,7 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
 }
 
 async fn restart_once(caller: &Caller, name: &str, headers: &HeaderMap) -> Answered {
-    let view = find(caller, name, true).await?.ok_or_else(|| missing("services", name))?;
+    let view = find(caller, name).await?.ok_or_else(|| missing("services", name))?;
     if let Err(refusal) = check(headers, name, Some(declared_at(&view.service))) {
         return if is_done(caller, &view.service, None).await {
             accepted(caller, name).await
@@ -369,7 +367,7 @@ async fn act<T: DeserializeOwned>(
 ) -> Answered {
     let fields = serde_json::from_value(body(&mut caller, given).await?);
     let fields = fields.map_err(|error| invalid(format!("the body: {error}")))?;
-    let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
+    let view = find(&caller, &name).await?.ok_or_else(|| missing("services", &name))?;
     let wish = question(&view.service, fields);
     if let Err(refusal) = check(&headers, &name, Some(declared_at(&view.service))) {
         if !is_done(&caller, &view.service, wish.ok()).await {
@@ -383,7 +381,7 @@ async fn act<T: DeserializeOwned>(
 
 /// The service, where what was asked for is under way.
 async fn accepted(caller: &Caller, name: &str) -> Answered {
-    let mut response = shown(caller, name, true).await?;
+    let mut response = shown(caller, name).await?;
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
 }

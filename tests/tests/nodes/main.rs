@@ -9,6 +9,7 @@ mod dev;
 mod devices;
 mod engine;
 mod exec;
+mod exec_websocket;
 mod failures;
 mod images;
 mod jobs;
@@ -26,13 +27,17 @@ mod volumes;
 
 use std::time::Duration;
 
-use tests::cluster::containers::Container;
-use tests::cluster::pool::{Lease, Pool};
-use tests::cluster::{Cluster, Node, Plan};
-use tests::hosts::Host;
-use tests::image::MIMIC_PORT;
-use tests::require::{LAB, can_run};
-use tests::wait;
+use tests::{
+    cluster::{
+        Cluster, Node, Plan,
+        containers::Container,
+        pool::{Lease, Pool},
+    },
+    hosts::Host,
+    image::MIMIC_PORT,
+    require::{LAB, can_run},
+    wait,
+};
 
 /// A loaded machine starts containers at two a second.
 const PATIENCE: Duration = Duration::from_secs(90);

@@ -25,6 +25,7 @@ mod openapi;
 mod policy;
 mod reenrol;
 mod rest;
+mod rest_operations;
 mod scripts;
 mod secrets;
 mod stack_edits;

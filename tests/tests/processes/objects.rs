@@ -504,3 +504,20 @@ fn service_that_takes_a_port_waits_for_the_release_that_gives_it_up() {
         assert!(applying.join().expect("it ends").contains("service/new created"));
     });
 }
+
+#[test]
+fn an_export_of_all_applies_to_an_empty_cluster_that_has_the_secrets_it_names() {
+    let first = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    apply(&first, DECLARATIONS);
+    let export = first.ctl().say(&["get", "all", "-o", "yaml"]);
+    assert!(export.code == 0 && export.all().contains("secret/db"), "{}", export.all());
+
+    let empty = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let refused = empty.ctl().say_to(&["apply", "-f", "-"], &export.out);
+    assert!(refused.code == 2 && refused.err.contains("secret/db"), "{}", refused.all());
+    assert_eq!(empty.ctl().ok(&["get", "networks", "-o", "name"]).expect("none"), "");
+    assert_eq!(empty.ctl().say_to(&["secret", "create", "db", "-"], "hunter2").code, 0);
+    apply(&empty, &export.out);
+    let again = apply(&empty, DECLARATIONS);
+    assert!(again.lines().all(|line| line.ends_with(" unchanged")), "{again}");
+}

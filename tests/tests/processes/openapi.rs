@@ -1,15 +1,19 @@
 //! What `/v1/openapi.json` says holds on a running cluster: for requests that are made of it at random, and for a client
 //! that is made of it.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
-use tests::binaries::workspace;
-use tests::cluster::{Cluster, Plan};
-use tests::command::run;
-use tests::image::MIMIC_1;
-use tests::python::packages;
-use tests::require::{Need, can_run};
+use tests::{
+    binaries::workspace,
+    cluster::{Cluster, Plan},
+    command::run,
+    image::MIMIC_1,
+    python::packages,
+    require::{Need, can_run},
+};
 
 use super::PATIENCE;
 
@@ -105,9 +109,12 @@ fn no_request_that_the_description_allows_gets_an_answer_outside_it() {
         // Those answers need not end. Tokens that are none are for other tests: who tries them waits longer each time.
         command.args([
             "--exclude-path-regex",
-            "/(events|logs)$",
+            "/(events|logs|stats|exec)$",
             "--exclude-operation-id",
             "openSession",
+            // It would revoke the certificate that asks.
+            "--exclude-operation-id",
+            "revokeInit",
             "--generation-with-security-parameters",
             "false",
         ]);

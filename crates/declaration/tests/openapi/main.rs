@@ -1,17 +1,19 @@
 //! `proto/openapi.json` describes the HTTP API as the types of `model` have it. The managers serve that file; only this
-//! test compiles what makes it. `orchestrator/src/rest` has a test that no path is missing, and `tests/tests/http_api`
-//! holds a running manager against it.
+//! test compiles what makes it. `tests/tests/processes/openapi.rs` holds a running manager against it.
 //!
 //! After a change of the API:
 //! `ORCH_GENERATE=1 cargo test --workspace --features declaration/schema --test openapi`.
+//! Run it twice after adding a field with a unit, since the description uses what `units` writes.
 //! What would break clients is not written, unless no release has it yet: then with `ORCH_GENERATE=breaking`.
 
 mod breaking;
+mod call;
+mod operations;
 mod paths;
 mod schemas;
+mod units;
 
-use std::fs;
-use std::path::Path;
+use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 

@@ -6,12 +6,13 @@ use model::{
     access::{
         User, UserRole,
         binding::{Binding, BindingSpec},
+        deployer::DeployTokenView,
         issuer::{IssuerSpec, IssuerView},
         share::{Share, ShareSpec},
     },
     audit::Page,
     cluster::{
-        ObjectKind,
+        ObjectKind, Token,
         alert::{AlertSpec, AlertView},
         declared::{Declared, Unit},
     },
@@ -24,8 +25,8 @@ use model::{
     policy::{Policy, PolicySpec},
     registry::RegistrySpec,
     request::{
-        ClusterStatus, ErrorCode, ItemView, MemberStatus, NetworkView, NodeView, PreviewedTask, RegistryView,
-        ServiceRow, ServiceView, TaskRow,
+        ClusterStatus, ErrorCode, ItemView, JoinerView, LoginMethodView, MemberStatus, NetworkView, NodeView,
+        PreviewedTask, RegistryView, ServiceRow, ServiceView, TaskRow,
     },
     service::{
         ServiceSpec,
@@ -43,9 +44,12 @@ use model::{
 use schemars::JsonSchema;
 use serde_json::{Map, Value, json};
 
-use super::schemas::{Schemas, camel};
+use super::{
+    call::{CHANGES, Call},
+    schemas::{Schemas, camel},
+};
 
-/// A kind of object as a path; the same ones as in `orchestrator/src/rest/kind.rs`.
+/// The description of a row of the table of kinds.
 struct Kind {
     path: &'static str,
     /// What it is.
@@ -95,7 +99,7 @@ impl Kind {
         about: &'static str,
         name: &'static str,
     ) -> Self {
-        let view = schemas.shown::<View>();
+        let view = schemas.with_conditions::<View>();
         Self { path, about, name, in_list: view.clone(), alone: view, declared: None }
     }
 
@@ -134,18 +138,30 @@ fn plain<Spec: JsonSchema>(all: &mut Schemas, path: &'static str) -> Kind {
 
 macro_rules! add_plain_kinds {
     ($($kind:ident: $($spec:ident)::+ $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
-        fn kinds(all: &mut Schemas) -> Vec<Kind> {
-            let mut kinds = with_rows(all);
-            $(if kinds.iter().all(|kind| kind.path != $many) {
-                kinds.push(plain::<model::$($spec)::+>(all, $many));
-            })*
-            kinds
+        fn plain_kind(all: &mut Schemas, path: &str) -> Kind {
+            match path {
+                $($many => plain::<model::$($spec)::+>(all, $many),)*
+                _ => panic!("{path} need a row in `with_rows`"),
+            }
         }
     };
 }
 
 model::with_object_kinds!(add_plain_kinds);
 
+/// One for each row of the table.
+fn kinds(all: &mut Schemas) -> Vec<(declaration::kinds::Kind, Kind)> {
+    let mut described = with_rows(all);
+    let describe = |row: declaration::kinds::Kind| {
+        let kind = described.extract_if(.., |kind| kind.path == row.path).next();
+        let kind = kind.unwrap_or_else(|| plain_kind(all, row.path));
+        assert_eq!(kind.declared.is_some(), row.is_declared(), "{}", row.path);
+        (row, kind)
+    };
+    declaration::kinds::all().map(describe).collect()
+}
+
+/// The kinds that are not shown as they were declared.
 fn with_rows(all: &mut Schemas) -> Vec<Kind> {
     let service = json!({
         "mode": { "replicated": 2 },
@@ -232,82 +248,29 @@ fn with_rows(all: &mut Schemas) -> Vec<Kind> {
             .declared::<IssuerSpec>(all, json!({ "url": "https://gitlab.example", "audience": "orch" })),
         Kind::new::<Binding>(all, "deploy-bindings", "Which pipeline deploys which service.", "web-main")
             .declared::<BindingSpec>(all, binding),
+        Kind::new::<JoinerView>(all, "joiners", "Managers that wait for approval to join.", "m2"),
+        Kind::new::<Token>(all, "tokens", "Tokens with which nodes and managers join.", "0k3v9d2m5x7qa"),
+        Kind::new::<DeployTokenView>(
+            all,
+            "deploy-tokens",
+            "Tokens with which a pipeline deploys one service.",
+            "ci",
+        ),
+        Kind::new::<LoginMethodView>(
+            all,
+            "login-methods",
+            "Directories and providers that people log in with.",
+            "site",
+        ),
     ]
 }
 
 pub fn tags() -> Value {
     let kinds = kinds(&mut Schemas::default());
-    let kinds = kinds.iter().map(|kind| json!({ "name": kind.path, "description": kind.about }));
+    let kinds = kinds.iter().map(|(_, kind)| json!({ "name": kind.path, "description": kind.about }));
     let cluster = json!({ "name": "cluster", "description": "The cluster as a whole." });
     std::iter::once(cluster).chain(kinds).collect()
 }
-
-/// A call, its answers left open.
-struct Call(Value);
-
-impl Call {
-    fn new(tag: &str, id: &str, summary: impl Into<String>) -> Self {
-        let summary = summary.into();
-        Self(
-            json!({ "tags": [tag], "operationId": id, "summary": summary, "parameters": [], "responses": {} }),
-        )
-    }
-
-    fn describe(mut self, text: &str) -> Self {
-        self.0["description"] = text.into();
-        self
-    }
-
-    fn parameter(mut self, parameter: Value) -> Self {
-        self.0["parameters"].as_array_mut().expect("a list").push(parameter);
-        self
-    }
-
-    fn query(self, name: &str, schema: Value, description: &str) -> Self {
-        self.parameter(json!({ "name": name, "in": "query", "schema": schema, "description": description }))
-    }
-
-    fn headers(self, names: &[&str]) -> Self {
-        let reference = |name: &&str| json!({ "$ref": format!("#/components/parameters/{name}") });
-        names.iter().map(reference).fold(self, Self::parameter)
-    }
-
-    fn body(mut self, schema: Value, example: Value, required: bool) -> Self {
-        self.0["requestBody"] = json!({
-            "required": required,
-            "content": { "application/json": { "schema": schema, "example": example } },
-        });
-        self
-    }
-
-    fn answer(mut self, status: &str, description: &str, schema: Option<Value>) -> Self {
-        let mut answer = json!({ "description": description });
-        if let Some(schema) = schema {
-            answer["content"] = json!({ "application/json": { "schema": schema } });
-        }
-        self.0["responses"][status] = answer;
-        self
-    }
-
-    fn tagged(mut self) -> Self {
-        for status in ["200", "201", "202"] {
-            if let Some(answer) = self.0["responses"].get_mut(status) {
-                answer["headers"] = json!({ "ETag": { "$ref": "#/components/headers/ETag" } });
-            }
-        }
-        self
-    }
-
-    /// The refusals besides those that every call may get.
-    fn refused(mut self, statuses: &[&str]) -> Value {
-        for status in ["400", "401", "403", "503", "504"].iter().chain(statuses) {
-            self.0["responses"][*status] = json!({ "$ref": format!("#/components/responses/{status}") });
-        }
-        self.0
-    }
-}
-
-const CHANGES: &[&str] = &["404", "409", "412", "413", "423", "429"];
 
 pub fn all(schemas: &mut Schemas) -> Map<String, Value> {
     let mut paths = Map::new();
@@ -320,6 +283,9 @@ pub fn all(schemas: &mut Schemas) -> Map<String, Value> {
             "status": { "type": "integer", "description": "The status of the answer." },
             "detail": { "type": "string", "description": "What is wrong and what to do." },
             "code": schemas.shown::<ErrorCode>(),
+            "type": { "type": "string", "description": "The reason's entry in the manual." },
+            "reason": { "type": "string", "description": "The cause, for programs." },
+            "metadata": { "type": "object", "description": "The fields of the reason." },
             "problems": {
                 "type": "array",
                 "items": schemas.shown::<Problem>(),
@@ -346,13 +312,15 @@ pub fn all(schemas: &mut Schemas) -> Map<String, Value> {
     });
     schemas.add("Change", change);
     cluster(schemas, &mut paths);
-    for kind in kinds(schemas) {
-        of_kind(schemas, &kind, &mut paths);
+    for (row, kind) in kinds(schemas) {
+        of_kind(schemas, &kind, row.can_be_deleted(), &mut paths);
     }
     services(schemas, &mut paths);
     some_kinds(&mut paths);
     test_of_alerts(&mut paths);
     session(schemas, &mut paths);
+    super::operations::add(schemas, &mut paths);
+    super::operations::add_exec(&mut paths);
     paths
 }
 
@@ -398,7 +366,11 @@ fn some_kinds(paths: &mut Map<String, Value>) {
             .query("release", number(), "Only lines of this release.")
             .query("slot", json!({ "type": "string" }), "Only lines of this replica.")
             .query("node", json!({ "type": "string" }), "Only lines of replicas on this node.")
-            .query("follow", json!({ "type": "boolean" }), "Go on with new lines.")
+            .query(
+                "follow",
+                json!({ "type": "boolean" }),
+                "Go on with new lines, for a service also of later replicas.",
+            )
             .answer("200", "Lines, each with its task, node and time.", None);
         logs.0["responses"]["200"]["content"] =
             json!({ "application/x-ndjson": { "schema": { "type": "string" } } });
@@ -543,7 +515,7 @@ fn cluster(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
     paths.insert("/v1/docs".into(), get(page.0));
 }
 
-fn of_kind(schemas: &mut Schemas, kind: &Kind, paths: &mut Map<String, Value>) {
+fn of_kind(schemas: &mut Schemas, kind: &Kind, can_be_deleted: bool, paths: &mut Map<String, Value>) {
     let Kind { path, name, in_list, alone, declared, .. } = kind;
     let (one, id, plural) = (kind.one(), camel(&kind.noun()), path.replace('-', " "));
     // With `spec` only the declaration is shown.
@@ -630,9 +602,17 @@ fn of_kind(schemas: &mut Schemas, kind: &Kind, paths: &mut Map<String, Value>) {
             .answer("200", "What would change.", Some(change));
         let delete = match *path {
             "services" => delete.answer("202", "Its containers are stopped; then it is gone.", None),
+            "nodes" => delete.query("force", json!({ "type": "boolean" }), "Although it is up.").answer(
+                "204",
+                "It is gone.",
+                None,
+            ),
             _ => delete.answer("204", "It is gone.", None),
         };
         calls["delete"] = delete.refused(CHANGES);
+    } else if can_be_deleted {
+        let delete = Call::new(path, &format!("delete{id}"), format!("Delete {one}"));
+        calls["delete"] = delete.answer("204", "It is gone.", None).refused(CHANGES);
     }
     paths.insert(format!("/v1/{path}/{{name}}"), calls);
 }

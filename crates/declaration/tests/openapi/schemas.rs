@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use declaration::{SHARES, SIZES, units};
+use declaration::{SERVICE_UNITS, units};
 use model::cluster::{ObjectKind, declared::Unit};
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
@@ -16,6 +16,8 @@ pub struct Schemas {
     own: BTreeMap<String, Value>,
     /// The words for kinds that a declaration may say, by its schema.
     words: BTreeMap<String, Vec<String>>,
+    /// The schemas of objects, which the API shows with their conditions.
+    objects: Vec<String>,
 }
 
 impl Default for Schemas {
@@ -26,6 +28,7 @@ impl Default for Schemas {
             shown: settings().for_serialize().into_generator(),
             own: BTreeMap::new(),
             words: BTreeMap::new(),
+            objects: Vec::new(),
         }
     }
 }
@@ -43,6 +46,25 @@ impl Schemas {
         self.shown.subschema_for::<T>().to_value()
     }
 
+    /// An object as it is listed.
+    pub fn with_conditions<T: JsonSchema>(&mut self) -> Value {
+        let schema = self.shown::<T>();
+        self.objects.push(reference(&schema).expect("a type with a name"));
+        schema
+    }
+
+    /// A body or a parameter.
+    pub fn taken<T: JsonSchema>(&mut self) -> Value {
+        self.taken.subschema_for::<T>().to_value()
+    }
+
+    /// The schema of a query, whose fields are parameters.
+    pub fn query<T: JsonSchema>(&mut self) -> Value {
+        let mut schema = T::json_schema(&mut self.taken).to_value();
+        tidy(&mut schema);
+        schema
+    }
+
     /// A schema that no type has.
     pub fn add(&mut self, name: &str, schema: Value) -> Value {
         self.own.insert(name.into(), schema);
@@ -50,10 +72,18 @@ impl Schemas {
     }
 
     pub fn finish(mut self) -> Value {
+        let conditions = self.shown::<model::status::Conditions>();
         let mut all = self.shown.take_definitions(true);
         all.extend(self.taken.take_definitions(true));
         all.extend(self.own);
         let mut all = Value::Object(all);
+        for name in self.objects {
+            all[name]["properties"]
+                .as_object_mut()
+                .expect("fields")
+                .entry("conditions")
+                .or_insert(conditions.clone());
+        }
         for (name, words) in self.words {
             let fields = &mut all[name]["properties"];
             fields["kind"] =
@@ -113,9 +143,7 @@ fn write_units(all: &mut Value) {
         r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]+)?(Z|[+-][0-9]{2}:[0-9]{2})$",
         "2026-11-23T08:00:00Z",
     );
-    let of_services = [(SIZES, Unit::Size), (SHARES, Unit::Share)].into_iter();
-    let of_services =
-        of_services.flat_map(|(paths, unit)| paths.iter().map(move |path| ("ServiceSpec", *path, unit)));
+    let of_services = SERVICE_UNITS.iter().map(|(path, unit)| ("ServiceSpec", *path, *unit));
     let of_objects = DECLARATIONS
         .iter()
         .flat_map(|(kind, owner)| kind.units().iter().map(|(path, unit)| (*owner, *path, *unit)));

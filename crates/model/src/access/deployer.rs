@@ -75,6 +75,7 @@ impl fmt::Debug for TokenDigest {
 
 /// What an admin grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DeployTokenSpec {
     /// Unique among the tokens that there are.
@@ -133,6 +134,7 @@ impl DeployToken {
 
 /// A deploy token as it is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeployTokenView {
     /// Its public part.
     pub id: DeployTokenId,

@@ -115,6 +115,7 @@ impl fmt::Display for Identity {
 
 /// What a join token admits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum JoinRole {
     /// Another manager: a learner first, then a voter.

@@ -340,6 +340,7 @@ pub struct Right {
 
 /// The answer to `can-i`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AccessVerdict"))]
 pub struct Verdict {
     /// Whether it would be allowed.
     pub allowed: bool,

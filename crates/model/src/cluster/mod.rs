@@ -457,6 +457,7 @@ impl Member {
 /// A join token. Its secret is not kept: it is an HMAC of the token's id under the authority's key, so that a repeated
 /// request is answered with the same text and a stolen list of tokens admits nobody.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "JoinToken"))]
 pub struct Token {
     /// Its public part.
     pub id: TokenId,

@@ -36,6 +36,7 @@ pub const EVERYBODY: &str = "*";
 
 /// What an admin declares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LoginMethodSpec {
     /// Unique in the cluster, a DNS label. It never changes.
     pub name: String,
@@ -49,6 +50,7 @@ pub struct LoginMethodSpec {
 
 /// Who judges proofs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Provider {
     /// A directory: a name and a password.
@@ -59,6 +61,7 @@ pub enum Provider {
 
 /// A directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Directory {
     /// `ldaps://HOST[:PORT]`, or `ldap://HOST[:PORT]`, where StartTLS comes before everything else.
@@ -75,6 +78,7 @@ pub struct Directory {
 
 /// How people are found in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum People {
     /// An entry's name with `{user}` in it.
@@ -96,6 +100,7 @@ impl Default for People {
 
 /// A search below an entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Search {
     /// The entry.
     pub base: String,
@@ -105,6 +110,7 @@ pub struct Search {
 
 /// An issuer of ID tokens. Clients of the cluster are public ones: they have no secret that they could keep.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Oidc {
     /// Its URL, exactly as its tokens name it.
@@ -124,6 +130,7 @@ pub struct Oidc {
 
 /// Members of a group have a role. In text `ROLE@GROUP`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RoleRule {
     /// Which role.
     pub role: UserRole,
@@ -235,6 +242,7 @@ pub fn user_name(method: &str, user: &str) -> Result<String, String> {
 
 /// A password on its way. It has no words for people, and leaves nothing behind in memory.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct Password(String);
 

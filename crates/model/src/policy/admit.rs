@@ -70,6 +70,7 @@ impl fmt::Display for Verb {
 
 /// One rule that is against it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Breach {
     /// Which, as a policy calls it: `grants.privileged`, `require.images`, `caps.replicas`.
     pub rule: String,
@@ -117,6 +118,7 @@ impl fmt::Display for Breach {
 
 /// Why a declaration may not come.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PolicyRefusal"))]
 pub struct Refusal {
     /// Who wanted what: "operator ann may not update service \"web\"".
     pub what: String,

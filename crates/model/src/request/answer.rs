@@ -313,6 +313,7 @@ pub struct RegistryView {
 
 /// Something that runs, and that would be refused if it came today.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PolicyVerdict {
     /// Such as "service web" or "cron sync".
     pub what: String,
@@ -335,6 +336,7 @@ pub struct RegistrySaid {
 
 /// One task of a service as traffic sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EndpointRow {
     /// Which.
     pub task: TaskId,
@@ -346,6 +348,7 @@ pub struct EndpointRow {
     pub ready: bool,
     /// Why it does not; empty when it does.
     #[serde(flatten, with = "crate::status::wire::why")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::status::wire::why::Fields"))]
     pub why: Message,
     /// Its addresses in the service's networks.
     pub addresses: Vec<Ipv4Addr>,
@@ -357,6 +360,7 @@ pub struct EndpointRow {
 
 /// How a service is reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EndpointsView {
     /// Its name.
     pub service: String,
@@ -629,6 +633,7 @@ fn unexpected() -> ApiError {
 
 /// A login method as it is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LoginMethodView {
     /// The declaration.
     pub spec: LoginMethodSpec,
@@ -644,6 +649,7 @@ pub struct LoginMethodView {
 
 /// A manager that waits to be approved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JoinerView {
     /// As it calls itself.
     pub name: String,
@@ -659,6 +665,7 @@ pub struct JoinerView {
 
 /// The cluster's authority as it is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AuthorityView {
     /// Its certificate, PEM.
     pub certificate: String,
@@ -674,6 +681,7 @@ pub struct AuthorityView {
 
 /// An authority that was replaced, as it is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FormerView {
     /// Its certificate, PEM.
     pub certificate: String,
@@ -685,6 +693,7 @@ pub struct FormerView {
 
 /// A node with a certificate of a former authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeBehind {
     /// Its name.
     pub name: String,
@@ -740,6 +749,7 @@ pub struct ItemVersionView {
 
 /// The data keys as they are shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct KeysView {
     /// What things are sealed with; 0: there is none yet.
     pub active: KeyId,

@@ -282,6 +282,7 @@ pub enum MountSource {
 pub struct Tmpfs {
     /// Bytes; 0 = the engine's default.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(extend("x-unit" = "Size")))]
     pub size: u64,
     /// Octal mode such as 0o1777; 0 = the engine's default.
     #[serde(default)]
@@ -400,10 +401,12 @@ pub struct Resources {
     /// Thousandths of a core; 0 = no limit.
     pub cpu_limit_millis: u64,
     /// Bytes; 0 = no limit.
+    #[cfg_attr(feature = "schema", schemars(extend("x-unit" = "Size")))]
     pub memory_limit: u64,
     /// Thousandths of a core kept free for it.
     pub cpu_reserve_millis: u64,
     /// Bytes kept free for it.
+    #[cfg_attr(feature = "schema", schemars(extend("x-unit" = "Size")))]
     pub memory_reserve: u64,
     /// Processes and threads; 0 = the default of 4096.
     pub pids_limit: u32,
@@ -462,6 +465,7 @@ pub struct Ulimit {
 #[serde(default)]
 pub struct LogPolicy {
     /// Bytes of one file.
+    #[cfg_attr(feature = "schema", schemars(extend("x-unit" = "Size")))]
     pub max_size: u64,
     /// Files kept.
     pub max_files: u32,

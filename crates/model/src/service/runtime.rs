@@ -30,6 +30,7 @@ pub struct Runtime {
     pub sysctls: BTreeMap<String, String>,
     /// Bytes of `/dev/shm`.
     #[serde(skip_serializing_if = "is_zero")]
+    #[cfg_attr(feature = "schema", schemars(extend("x-unit" = "Size")))]
     pub shm_size: u64,
     /// 0 to 1000: how much sooner than others it is killed when the node runs out of memory.
     #[serde(skip_serializing_if = "is_zero")]

@@ -265,6 +265,7 @@ pub struct HttpPort {
     /// What the replicas speak on the target port.
     pub backend: Backend,
     /// One of so many requests is written to the access log of the node that it came to; 0: none, 1: all.
+    #[cfg_attr(feature = "schema", schemars(extend("x-unit" = "Share")))]
     pub log: u32,
     /// What is left out of their paths: the segments that are `*` here. With `/` at its beginning a pattern is for the beginning of
     /// a path, else for any part of it.

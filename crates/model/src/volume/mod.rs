@@ -531,6 +531,7 @@ pub struct DataOrder {
 
 /// A volume's data at some time, in the repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Snapshot {
     /// The repository's name for it.
     pub id: String,
@@ -556,6 +557,7 @@ pub struct Snapshot {
 
 /// A snapshot that was just made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackedUp {
     /// The repository's name for it.
     pub snapshot: String,
@@ -572,6 +574,7 @@ pub struct BackedUp {
 
 /// A snapshot that was just brought back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Restored {
     /// The repository's name for it.
     pub snapshot: String,
