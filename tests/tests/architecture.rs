@@ -1,16 +1,17 @@
 //! Who may import whom, and what the pure crates may not call. The code map is in CONTRIBUTING.md; a
 //! new arrow is a commit of its own that changes both.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
-use std::process::Command;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    process::Command,
+};
 
 use serde_json::Value;
-use tests::binaries::workspace;
-use tests::command::run;
+use tests::{binaries::workspace, command::run};
 
 /// Every allowed arrow between packages of the workspace. `lab` and `tests` may import any.
-const ARROWS: [(&str, &[&str]); 27] = [
+const ARROWS: [(&str, &[&str]); 28] = [
     ("planted", &[]),
     ("model", &[]),
     ("store", &["model", "planted"]),
@@ -28,6 +29,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
     ("telemetry", &[]),
     ("ledger", &["model", "proto"]),
     ("logs", &["model"]),
+    ("log-follow", &["model"]),
     ("manager-core", &["model", "planted", "seal", "store", "control", "consensus", "proto"]),
     ("agent-core", &["model", "planted", "mesh"]),
     (
@@ -51,6 +53,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
         &[
             "backup",
             "declaration",
+            "log-follow",
             "model",
             "planted",
             "proto",
@@ -80,7 +83,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
             "mesh",
         ],
     ),
-    ("cli", &["backup", "declaration", "model", "pki", "proto", "rpc", "https"]),
+    ("cli", &["backup", "declaration", "log-follow", "model", "pki", "proto", "rpc", "https"]),
     ("mimic", &[]),
     ("fuzz", &[]),
     ("host-packages", &[]),
@@ -219,5 +222,27 @@ fn every_package_obeys_the_workspace_lints() {
         }
         let text = std::fs::read_to_string(manifest).expect("a manifest");
         assert!(text.contains("[lints]\nworkspace = true"), "{} has lints of its own", manifest.display());
+    }
+}
+
+/// The compiler then keeps each part out of the fields of the others.
+#[test]
+fn the_parts_of_the_manager_have_only_private_fields() {
+    let sources = workspace().join("crates/manager-core/src");
+    let fields = |module: &str, name: &str| -> Vec<String> {
+        let files = [format!("{module}/mod.rs"), format!("{module}.rs")];
+        let text = files.iter().find_map(|file| std::fs::read_to_string(sources.join(file)).ok());
+        let text = text.unwrap_or_else(|| panic!("{name} has no module {module}"));
+        let (_, rest) = text.split_once(&format!("struct {name} {{\n")).expect("the part's struct");
+        let lines = rest.lines().take_while(|line| *line != "}").map(str::trim);
+        lines.filter(|line| !line.starts_with("//")).map(str::to_owned).collect()
+    };
+    let of_manager = fields("manager", "Manager");
+    let parts = of_manager.iter().filter_map(|field| field.trim_end_matches(',').split_once(": "));
+    let parts: Vec<(&str, &str)> = parts.filter(|(_, name)| *name != "bool").collect();
+    assert!(parts.len() >= 7, "{parts:?}");
+    for (module, name) in parts.into_iter().chain([("manager", "Manager")]) {
+        let shared = fields(module, name).into_iter().find(|field| field.starts_with("pub"));
+        assert_eq!(shared, None, "{name} must offer a method instead");
     }
 }

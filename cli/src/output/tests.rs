@@ -11,7 +11,7 @@ use model::{
         container::{PortSpec, Protocol},
         task::{DesiredState, Exit, Health, Inheritance, Observed, PendingReason, Task, TaskState},
     },
-    status::Message,
+    status::{Conditions, Message},
     time::ClusterTime,
 };
 
@@ -47,7 +47,14 @@ fn services_show_how_many_are_healthy_and_what_is_unusual() {
             updated: NOW,
             removing,
         };
-        ServiceRow { service, healthy, running: 3, wanted: 3, completed: 0 }
+        ServiceRow {
+            service,
+            healthy,
+            running: 3,
+            wanted: 3,
+            completed: 0,
+            conditions: Conditions::default(),
+        }
     };
     check(
         &rows::services(&[row("ispyb", 2, false), row("old", 3, true)]),

@@ -103,12 +103,19 @@ fn first_node(state: NodeState) -> TaskNode {
     TaskNode { id, name, state, frozen: false, engine_lost: false, engine_down: false, class }
 }
 
+/// A view as the managers make it.
+fn view_of(service: Service, tasks: Vec<Task>, nodes: Vec<TaskNode>) -> ServiceView {
+    let (conditions, slots, surplus) = Default::default();
+    let view = ServiceView { service, tasks, nodes, wanted: None, conditions, slots, surplus };
+    view.judged((0, 0), crate::output::age::now())
+}
+
+fn is_between_crashes(view: &ServiceView) -> bool {
+    view.conditions.have(model::status::ReasonCode::ReplicaJustCrashed)
+}
+
 fn judged(service: Service, tasks: Vec<Task>, expected: &Expected) -> Judgement {
-    judge(
-        &ServiceView { service, tasks, nodes: Vec::new(), wanted: None },
-        expected,
-        &nodes(NodeState::Ready),
-    )
+    judge(&view_of(service, tasks, Vec::new()), expected, &nodes(NodeState::Ready))
 }
 
 fn verdict(service: Service, tasks: Vec<Task>) -> Verdict {
@@ -142,7 +149,7 @@ fn a_missing_an_old_and_an_unhealthy_task_are_waited_for() {
 fn a_task_that_is_being_stopped_is_waited_for_unless_its_node_is_down() {
     let tasks = vec![Task { node: Some(NodeId(2)), ..running(2, 1) }, stopping(1, 1)];
     assert_eq!(verdict(service(1), tasks.clone()), Verdict::Working);
-    let view = ServiceView { service: service(1), tasks, nodes: Vec::new(), wanted: None };
+    let view = view_of(service(1), tasks, vec![first_node(NodeState::Down)]);
     let judgement = judge(&view, &Expected::default(), &nodes(NodeState::Down));
     assert_eq!(judgement.verdict, Verdict::Converged);
     let ended =
@@ -150,7 +157,7 @@ fn a_task_that_is_being_stopped_is_waited_for_unless_its_node_is_down() {
     assert_eq!(verdict(service(1), vec![running(2, 1), ended]), Verdict::Converged);
     let standby = Task { desired: DesiredState::Standby, ..stopping(1, 1) };
     let tasks = vec![running(2, 1), standby];
-    let view = ServiceView { service: service(1), tasks, nodes: Vec::new(), wanted: None };
+    let view = view_of(service(1), tasks, Vec::new());
     let release = Expected { release: true, ..Expected::default() };
     let judgement = judge(&view, &release, &nodes(NodeState::Ready));
     assert_eq!(judgement.verdict, Verdict::Converged);
@@ -186,7 +193,7 @@ fn a_new_count_waits_neither_for_a_freeze_nor_for_the_time_of_canaries() {
         let service = Service { rollout: Some(rollout(state)), ..service(2) };
         let tasks = vec![task(1, 1, 1, TaskState::Running), running(2, 2)];
         let node = TaskNode { frozen, ..first_node(NodeState::Ready) };
-        let view = ServiceView { service, tasks, nodes: vec![node], wanted: None };
+        let view = view_of(service, tasks, vec![node]);
         judge(&view, &Expected { replicas, ..Expected::default() }, &nodes(NodeState::Ready)).verdict
     };
     for (state, frozen) in [(RolloutState::Updating, true), (RolloutState::AwaitingPromotion, false)] {
@@ -282,7 +289,7 @@ fn a_release_with_the_contents_of_an_earlier_one_counts_the_replicas_that_stayed
     service.templates = templates.map(|(version, force)| (TemplateVersion(version), template(force))).into();
     service.template = TemplateVersion(3);
     let tasks = vec![task(1, 1, 1, TaskState::Running)];
-    let mut view = ServiceView { service, tasks, nodes: Vec::new(), wanted: None };
+    let mut view = view_of(service, tasks, Vec::new());
     assert_eq!(moved(&view), (1, 1));
     view.nodes.push(first_node(NodeState::Down));
     assert_eq!(moved(&view), (1, 0), "one whose node is down is not known to be healthy");
@@ -311,9 +318,12 @@ fn a_global_service_waits_for_as_many_tasks_as_the_managers_want() {
         service
     };
     let on_node = || Task { slot: Slot::Node(NodeId(1)), ..running(1, 1) };
-    let expected = |global_tasks| Expected { global_tasks, ..Expected::default() };
-    assert_eq!(judged(global(), vec![on_node()], &expected(2)).verdict, Verdict::Working);
-    let judgement = judged(global(), vec![on_node()], &expected(1));
+    let of_so_many = |wanted| {
+        let view = ServiceView { wanted: Some(wanted), ..view_of(global(), vec![on_node()], Vec::new()) };
+        judge(&view.judged((0, 0), ClusterTime(0)), &Expected::default(), &nodes(NodeState::Ready))
+    };
+    assert_eq!(of_so_many(2).verdict, Verdict::Working);
+    let judgement = of_so_many(1);
     assert_eq!(judgement.verdict, Verdict::Converged);
     assert_eq!(judgement.lines[0].label, "probe@h1");
 }
@@ -426,7 +436,7 @@ fn a_new_replica_that_has_crashed_has_to_run_for_the_monitor_time() {
     let mut is_steady = |attempt: u32, seconds| {
         let mut task = running(1, 1);
         (task.observed.attempt, task.observed.restarts) = (attempt, attempt - 1);
-        let view = ServiceView { service: service(1), tasks: vec![task], nodes: Vec::new(), wanted: None };
+        let view = view_of(service(1), vec![task], Vec::new());
         watched.until(&view, &Expected::default(), began + std::time::Duration::from_secs(seconds)).is_none()
     };
     let seen = [(1, 0), (2, 0), (3, 4), (3, 8), (3, 9)].map(|(attempt, seconds)| is_steady(attempt, seconds));
@@ -439,7 +449,7 @@ fn the_first_attempt_of_a_new_service_is_watched_for_a_moment_unless_a_check_has
     let watched = |health| {
         let mut task = running(1, 1);
         task.observed.health = health;
-        let view = ServiceView { service: service(1), tasks: vec![task], nodes: Vec::new(), wanted: None };
+        let view = view_of(service(1), vec![task], Vec::new());
         Watched::default().until(&view, &first, began).map(|end| (end - began).as_millis())
     };
     assert_eq!([Health::default(), Health::Healthy].map(watched), [Some(300), None]);
@@ -452,10 +462,10 @@ fn a_first_deployment_that_is_repeated_between_two_crashes_has_not_arrived() {
         let ran = std::time::Duration::from_secs(ran);
         task.observed.attempts.push(model::service::task::Attempt { ran, ..Default::default() });
         let service = Service { updated: ClusterTime(2), ..service(1) };
-        let view = ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None };
+        let view = view_of(service, vec![task], Vec::new());
         let is_steady =
             Watched::default().until(&view, &Expected::default(), std::time::Instant::now()).is_none();
-        (super::converge::is_between_crashes(&view), is_steady)
+        (is_between_crashes(&view), is_steady)
     };
     // Ahead, so that a slow machine changes nothing.
     let just_now = crate::output::age::now() + std::time::Duration::from_secs(600);
@@ -475,11 +485,11 @@ fn short_work_that_is_repeated_after_its_delay_has_arrived_once_it_has_ended_wel
         let exit = Exit { code, ..Exit::default() };
         task.observed.attempts.push(model::service::task::Attempt { exit, ..Default::default() });
         task.observed.restarts = 1;
-        let view = ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None };
+        let view = view_of(service, vec![task], Vec::new());
         let first = Expected { first: true, ..Expected::default() };
         judge(&view, &first, &Nodes::new()).verdict == Verdict::Converged
             && Watched::default().until(&view, &first, std::time::Instant::now()).is_none()
-            && !super::converge::is_between_crashes(&view)
+            && !is_between_crashes(&view)
     };
     for state in [TaskState::Restarting, TaskState::Running] {
         assert!(has_arrived(state, 0) && !has_arrived(state, 1), "{state}");
@@ -495,7 +505,7 @@ fn replica_that_may_run_another_image_than_its_release_is_warned_of() {
         task.observed.image = runs.into();
         let node = serde_json::json!({ "id": task.node, "name": "n1", "state": "ready", "frozen": false });
         let nodes = vec![serde_json::from_value(node).unwrap()];
-        unpinned(&ServiceView { service, tasks: vec![task], nodes, wanted: None }).is_some()
+        unpinned(&view_of(service, vec![task], nodes)).is_some()
     };
     let exact = format!("reg.example/web@sha256:{}", "a".repeat(64));
     assert!(warns("reg.example/web:prod", "sha256:1", None));
@@ -519,7 +529,7 @@ fn nobody_waits_for_a_writer_that_is_held_since_a_restore() {
 fn what_a_node_said_before_it_went_down_decides_nothing() {
     let on = |node: TaskNode, service, tasks| {
         let names = nodes(node.state);
-        judge(&ServiceView { service, tasks, nodes: vec![node], wanted: None }, &Expected::default(), &names)
+        judge(&view_of(service, tasks, vec![node]), &Expected::default(), &names)
     };
     let when_down = |service, tasks| on(first_node(NodeState::Down), service, tasks);
     let without_engine = TaskNode { engine_down: true, ..first_node(NodeState::Ready) };
@@ -572,7 +582,7 @@ fn a_removal_names_the_volume_for_which_a_replica_waits_since_its_node_was_remov
     ran.observed.container = "c1".into();
     let tasks = vec![ran, Task { node: None, ..task(2, 1, 2, TaskState::Pending) }];
     let named = |view: &ServiceView| super::volumes_of_removed_nodes(view).collect::<String>();
-    let mut view = ServiceView { service: db, tasks, nodes: Vec::new(), wanted: Some(1) };
+    let mut view = view_of(db, tasks, Vec::new());
     assert_eq!(named(&view), "rows");
     view.tasks[1].node = Some(NodeId(2));
     assert_eq!(named(&view), "", "it has another home");

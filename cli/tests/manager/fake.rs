@@ -248,6 +248,13 @@ impl Fake {
 }
 
 fn reply(result: Result<Response, ApiError>, stale: bool) -> CallReply {
+    // As a manager does.
+    let result = result.map(|response| match response {
+        Response::Service(view) => {
+            Response::Service(Box::new(view.judged((1, 1), model::time::ClusterTime(0))))
+        }
+        other => other,
+    });
     let outcome = match result {
         Ok(response) => Outcome::Reply(codec::encode(&Reply { response, index: 7, stale })),
         Err(error) => Outcome::Error(codec::encode(&error)),

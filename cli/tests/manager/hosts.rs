@@ -16,6 +16,7 @@ use model::{
         Failover,
         container::{Mount, MountSource},
     },
+    status::Conditions,
     time::ClusterTime,
     validate::Problem,
     volume::{MoveStep, UsedBackup, Volume, VolumeFailover, VolumeMove, VolumeSpec},
@@ -441,7 +442,14 @@ async fn maintain_warns_of_a_failover_and_ends_after_one_to_a_backup() {
         cache: false,
         shared: false,
     });
-    let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let row = ServiceRow {
+        service,
+        healthy: 1,
+        running: 1,
+        wanted: 1,
+        completed: 0,
+        conditions: Conditions::default(),
+    };
     let script = move |request: &Request, _| match request {
         Request::ListNodes => Ok(Response::Nodes(vec![view.clone()])),
         Request::GetNode(_) => Ok(Response::Node(Box::new(view.clone()))),

@@ -34,6 +34,7 @@ use model::{
         task::{DesiredState, Task, TaskState},
     },
     stack::NAMESPACE,
+    status::Conditions,
     time::ClusterTime,
     validate::Problem,
 };
@@ -256,7 +257,14 @@ async fn a_stack_that_is_deployed_again_during_its_removal_keeps_the_rest() {
     let (site, removed) = (Site::new(), AtomicBool::new(false));
     let mut service = service(1);
     Arc::make_mut(&mut service.spec).labels.insert(NAMESPACE.into(), "app".into());
-    let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let row = ServiceRow {
+        service,
+        healthy: 1,
+        running: 1,
+        wanted: 1,
+        completed: 0,
+        conditions: Conditions::default(),
+    };
     let script = move |request: &Request, _| match request {
         // Before the removal the old one, after it a new one.
         Request::ListServices => Ok(Response::Services(vec![row.clone()])),
@@ -331,7 +339,14 @@ async fn a_stack_that_is_deployed_again_waits_for_replicas_that_still_stop() {
         desired: DesiredState::Stopped,
         ..objects::task(TaskState::Stopping)
     });
-    let row = ServiceRow { service: now.service.clone(), healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let row = ServiceRow {
+        service: now.service.clone(),
+        healthy: 1,
+        running: 1,
+        wanted: 1,
+        completed: 0,
+        conditions: Conditions::default(),
+    };
     let script = move |request: &Request, _| match request {
         Request::ListServices => Ok(Response::Services(vec![row.clone()])),
         Request::GetService(_) => Ok(Response::Service(Box::new(now.clone()))),
@@ -376,7 +391,14 @@ async fn a_stacks_secret_is_removed_when_the_ended_runs_of_its_cron_are_gone() {
         next: None,
         runs: Vec::new(),
     };
-    let row = ServiceRow { service: run, healthy: 0, running: 0, wanted: 0, completed: 1 };
+    let row = ServiceRow {
+        service: run,
+        healthy: 0,
+        running: 0,
+        wanted: 0,
+        completed: 1,
+        conditions: Conditions::default(),
+    };
     let goes = AtomicBool::new(false);
     let script = move |request: &Request, _| match (request, goes.load(Ordering::SeqCst)) {
         (Request::ListServices, true) => Ok(Response::Services(vec![row.clone()])),

@@ -13,6 +13,7 @@ use model::{
         cron::{Cron, CronSpec},
         task::{Task, TaskState},
     },
+    status::Conditions,
     time::ClusterTime,
     volume::{Volume, VolumeSpec},
 };
@@ -35,7 +36,14 @@ async fn manager(site: &Site, change: fn(&mut ServiceSpec)) -> Manager {
     change(spec);
     node.node.facts.volumes = ["data".to_owned()].into();
     node.tasks.push(Task { node: Some(node.node.id), service: ServiceId(1), ..task(TaskState::Running) });
-    let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let row = ServiceRow {
+        service,
+        healthy: 1,
+        running: 1,
+        wanted: 1,
+        completed: 0,
+        conditions: Conditions::default(),
+    };
     let script = move |request: &Request, _| {
         Ok(match request {
             Request::GetNode(_) => Response::Node(node.clone().into()),

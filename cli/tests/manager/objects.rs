@@ -18,13 +18,21 @@ use model::{
         item::{FileMount, ItemKind, ItemSpec},
         task::{DesiredState, Exit, Inheritance, Observed, Task, TaskState},
     },
-    status::Message,
+    status::{Conditions, Message},
     time::ClusterTime,
 };
 
 /// A service with one replica in this state.
 pub fn view(state: TaskState) -> ServiceView {
-    ServiceView { service: service(1), tasks: vec![task(state)], nodes: Vec::new(), wanted: None }
+    ServiceView {
+        service: service(1),
+        tasks: vec![task(state)],
+        nodes: Vec::new(),
+        wanted: None,
+        conditions: Conditions::default(),
+        slots: Vec::new(),
+        surplus: Vec::new(),
+    }
 }
 
 pub fn service(generation: u64) -> Service {

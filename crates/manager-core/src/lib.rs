@@ -9,12 +9,9 @@
 //! Not here: sockets, files, clocks, entropy, keys (the shell signs), the state machine (`store`), the decisions
 //! (`control`), the Raft library (`consensus`).
 //!
-//! Read in this order: [`event`], [`action`], [`config`], `manager` (the loop), `lead` (what a
-//! leader does), then the way of a change (`access`, `registries`, `signatures`, `admit`,
-//! `release`, `users`, `logins`, `proposal`, `issue`), of an agent (`session`, `report`,
-//! `dispatch`, `routes`, `traffic`, `pins`, `files`), of a question (`query`, `deployer`, `views`, `listing`, `hidden`,
-//! `items`, `watch`, `held`, `exec`, `audit`), of a member (`membership`, `disk`, `peer`, `hashes`,
-//! `snapshots`, `keys`, `tell`), `backup`, [`replace`], [`mod@recover`] and `restore_guard`.
+//! Start with `manager`, the loop. Its parts have private state, and each calls only those before it:
+//! `effects`, `raft`, `audit`, `pki`, `members`, `auth`, `agents`, `scheduler`, `images`, `routing`,
+//! `volumes`, `api`. The modules `access`, `views` and `lookup` are functions of the replicated state.
 
 mod access;
 mod agents;

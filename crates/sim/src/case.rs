@@ -41,9 +41,14 @@ impl Case {
     /// a violation like any other.
     pub fn live(&self) -> Report {
         scramble_messages(true);
-        let report = self.run(World::new(self.seed, self.knobs.clone()));
+        let report = self.live_unscrambled();
         scramble_messages(false);
         report
+    }
+
+    /// The same with messages in words, which must take the same course.
+    pub fn live_unscrambled(&self) -> Report {
+        self.guard(&mut World::new(self.seed, self.knobs.clone()))
     }
 
     /// As [`live`](Self::live), with a trace in words.
@@ -51,10 +56,6 @@ impl Case {
         let mut world = World::with_trace(self.seed, self.knobs.clone());
         let report = self.guard(&mut world);
         (report, world.lines())
-    }
-
-    fn run(&self, mut world: World) -> Report {
-        self.guard(&mut world)
     }
 
     fn guard(&self, world: &mut World) -> Report {

@@ -89,8 +89,11 @@ impl Fleet {
                 let report = check_case(&case);
                 let repeated = seed.is_multiple_of(TWICE_EVERY);
                 if repeated {
-                    let again = case.live().trace_hash;
-                    assert_eq!(report.trace_hash, again, "seed {seed} took another course the second time");
+                    let again = case.live_unscrambled().trace_hash;
+                    assert_eq!(
+                        report.trace_hash, again,
+                        "seed {seed} took another course the second time, with messages in words"
+                    );
                 }
                 tell(&report);
                 let mut sum = sum.lock().expect("no thread panics with the lock");

@@ -1,7 +1,9 @@
 //! The table of lanes: what each one shows, which suite it belongs to, and what it runs.
 
-use ::tests::require::{LAB, Need};
-use ::tests::versions::{self, Version};
+use ::tests::{
+    require::{LAB, Need},
+    versions::{self, Version},
+};
 
 use super::step::Step;
 
@@ -60,7 +62,7 @@ fn sources(quick: bool) -> Vec<Lane> {
         check(
             "architecture",
             "imports follow the architecture, and each security claim has a test",
-            vec![Step::Files(&["architecture", "circles", "claims"])],
+            vec![Step::Files(&["architecture", "circles", "claims", "reasons"])],
         ),
         Lane { kind: Kind::Foreground, ..check("unit", "each package's own tests and scripts", units) },
         check("sim", "simulated clusters under faults: the kept seeds and fresh ones", vec![seeds]),

@@ -5,8 +5,6 @@
 
 mod chooser;
 
-use std::sync::Arc;
-
 use crate::common::{bootstrap, encode, load};
 use chooser::{Chooser, Random};
 use model::{
