@@ -164,7 +164,8 @@ impl Control {
             Change::Cron(id) => {
                 self.crons.insert(*id);
             }
-            Change::Cluster | Change::Object(ObjectKind::Freeze | ObjectKind::Volume, _) => {
+            Change::Cluster
+            | Change::Object(ObjectKind::Freeze | ObjectKind::Policy | ObjectKind::Volume, _) => {
                 self.cluster = true
             }
             // Each decision compares the managers' version anyway.

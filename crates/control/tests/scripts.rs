@@ -88,7 +88,7 @@ fn a_release_outlasts_the_failover_to_a_secondary_and_can_go_back() {
         world.must(Command::MoveVolume { volume: "data".into(), moving: Box::new(moving) });
         play(&mut world, "settle; advance 3600s; settle");
     }
-    assert!(output.contains("rollout db: RolledBack: slot 1 on b ends again and again"), "{output}");
+    assert!(output.contains("rollout db: RolledBack: ReplicaCrashLooping(replica=slot 1 on b)"), "{output}");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_replica_that_keeps_crashing_holds_up_unready_ones_only_as_their_successor()
     let mut play = |script: &str| steps(&mut world, script);
     play("node a; node b; node c; service web replicas=3; settle; advance 400s; settle");
     let output = play("report t3 crash-loop; report t1 unready; report t2 unready; advance 10s; decide");
-    assert!(output.contains("stop t2: not ready for 10 s"), "{output}");
+    assert!(output.contains("stop t2: UnreadyTooLong(seconds=10)"), "{output}");
     let output = play("report t2 stopped; decide; report t4 crash-loop; advance 600s; decide");
     assert!(!output.contains("stop t1"), "{output}");
 }
@@ -112,7 +112,7 @@ fn a_move_whose_successors_end_for_good_has_pauses_and_an_end() {
     let output = play("drain a; decide; settle; advance 60s; decide; report t5 failed; settle");
     assert!(output.contains("stop t2") && !output.contains("t6") && !output.contains("stop t1"), "{output}");
     let output = play("advance 60s; decide; report t6 failed; settle");
-    assert!(output.contains("stop t1: node a is drained") && !output.contains("t7"), "{output}");
+    assert!(output.contains("stop t1: NodeDrained(node=a)") && !output.contains("t7"), "{output}");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn a_job_that_has_not_begun_leaves_a_lost_engine_unless_it_must_run_once() {
     let output = play("report t1 preparing; report t2 preparing; report t3 running; engine a off; decide");
     assert!(!output.contains("stop"), "{output}");
     let output = play("engine a lost; decide");
-    assert!(output.contains("stop t1: the engine of node a does not answer"), "{output}");
+    assert!(output.contains("stop t1: TaskEngineDown(node=a)"), "{output}");
     assert!(output.contains("create t4 sums.1 template 1 on b"), "{output}");
     assert!(!output.contains("stop t2") && !output.contains("stop t3"), "{output}");
     let output = play("report t4 rejected; decide");
