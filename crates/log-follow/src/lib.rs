@@ -21,7 +21,7 @@ use model::{
     request::{LogSource, ServiceView},
     service::{
         Slot,
-        task::{DesiredState, Task, TaskState},
+        task::{DesiredState, Health, Task, TaskState},
     },
 };
 use tokio::time::MissedTickBehavior;
@@ -74,6 +74,8 @@ struct Reading {
     problem: Option<(String, bool)>,
     /// The task was reported as not running since its stream was opened.
     has_stopped: bool,
+    /// Its health, if its last event said that it runs.
+    reported: Option<Health>,
     /// It may have a container that is newer than its stream.
     is_outdated: bool,
     has_lines: bool,
@@ -140,17 +142,18 @@ impl<H: Host> Follower<H> {
         loop {
             let (host, streams) = (&self.host, &mut self.streams);
             tokio::select! {
-                Some(next) = async { host.ready().await; streams.next().await } => self.frame(next),
-                Some(events) = events.next() => {
-                    if self.is_removed_by(events?).await? {
-                        // A slow reader is behind.
-                        self.drain().await;
-                        self.warn_of_unfinished(|reading| reading.is_open);
-                        return Ok(());
-                    }
-                }
-                _ = retry.tick() => self.reopen_due().await?,
-            }
+                            Some(next) = async { host.ready().await; streams.next().await } => self.frame(next),
+                            Some(events) = events.next() => {
+                                if self.is_removed_by(events?).await? {
+                                    // A slow reader is behind.
+                                    self.drain().await;
+                                    // A task that was stopped before it had a container has an error, and no lines.
+            self.warn_of_unfinished(|it| it.is_open || (it.is_broken && (it.has_lines || it.problem.is_none())));
+                                    return Ok(());
+                                }
+                            }
+                            _ = retry.tick() => self.reopen_due().await?,
+                        }
         }
     }
 
@@ -198,7 +201,9 @@ impl<H: Host> Follower<H> {
             let Some(view) = self.host.view(subject.service).await? else { return Ok(true) };
             for task in view.tasks {
                 if subject.has(task.service, task.slot) && task.is_active() {
-                    self.changed(task.id, task.observed.state).await?;
+                    // It may have been restarted meanwhile.
+                    self.tasks.entry(task.id).and_modify(|reading| reading.has_stopped = true);
+                    self.changed(task.id, task.observed.state, task.observed.health).await?;
                 }
             }
             return Ok(false);
@@ -208,8 +213,8 @@ impl<H: Host> Follower<H> {
                 EventKind::Service { id, change: ObjectChange::Removed, .. } if id == subject.service => {
                     return Ok(true);
                 }
-                EventKind::Task { id, service, slot, state, .. } if subject.has(service, slot) => {
-                    self.changed(id, state).await?;
+                EventKind::Task { id, service, slot, state, health, .. } if subject.has(service, slot) => {
+                    self.changed(id, state, health).await?;
                 }
                 _ => {}
             }
@@ -218,20 +223,22 @@ impl<H: Host> Follower<H> {
     }
 
     /// Opens the logs of a task that may have output in its new state.
-    async fn changed(&mut self, task: TaskId, state: TaskState) -> Result<(), H::Error> {
+    async fn changed(&mut self, task: TaskId, state: TaskState, health: Health) -> Result<(), H::Error> {
         use TaskState::{Completed, CrashLoop, Failed, Restarting, Running};
         let has_ended = matches!(state, Restarting | CrashLoop | Failed | Completed);
         let has_output = state == Running || (self.subject.with_ended && has_ended);
-        match self.tasks.get_mut(&task) {
-            // A reader that is behind still has the stream of the container before.
-            Some(reading) if reading.is_open => {
-                reading.is_outdated |= has_output && reading.has_stopped;
-                reading.has_stopped |= state != Running;
-                Ok(())
-            }
-            _ if has_output => self.reopen(task).await,
-            _ => Ok(()),
+        if has_output && !self.tasks.get(&task).is_some_and(|reading| reading.is_open) {
+            self.reopen(task).await?;
+        } else if let Some(reading) = self.tasks.get_mut(&task).filter(|reading| reading.is_open) {
+            // A reader that is behind still has the stream of the container before. After a quick
+            // restart the event differs from the last one in nothing, or in that its check begins again.
+            let is_restart =
+                reading.reported.is_some_and(|before| before == health || health == Health::Starting);
+            reading.is_outdated |= has_output && (reading.has_stopped || is_restart);
+            reading.has_stopped |= state != Running;
         }
+        self.tasks.entry(task).and_modify(|reading| reading.reported = (state == Running).then_some(health));
+        Ok(())
     }
 
     async fn reopen_due(&mut self) -> Result<(), H::Error> {
@@ -251,7 +258,12 @@ impl<H: Host> Follower<H> {
         let options = LogOptions { tail: None, since, after, ..self.options.clone() };
         match self.host.open(task, options).await? {
             Opened::Logs(logs) => self.take(logs),
-            Opened::Later => self.tasks.entry(task).or_default().is_broken = true,
+            Opened::Later => {
+                let reading = self.tasks.entry(task).or_default();
+                let (label, node) = (task.to_string(), String::new());
+                reading.source.get_or_insert(LogSource { stream: None, task, label, node, missing: None });
+                reading.is_broken = true;
+            }
             Opened::Gone => {
                 self.host.emit(Output::EndOfLine(task));
                 if let Some(Reading { source: Some(source), is_broken: true, .. }) = &self.tasks.remove(&task)
