@@ -17,7 +17,6 @@ const PATHS: &[(&str, &str, &str)] = &[
     ("UpdateService", "put", "/services/{name}"),
     ("Preview", "put", "/services/{name}"),
     ("ScaleServices", "post", "/services/{name}/scale"),
-    ("RollbackService", "post", "/services/{name}/rollback"),
     ("ReturnTo", "post", "/services/{name}/rollback"),
     ("Deploy", "post", "/services/{name}/deploy"),
     ("SteerRollout", "post", "/services/{name}/promote"),
@@ -85,6 +84,7 @@ const WITHOUT_PATH: &[(&str, &str)] = &[
     ("LogIn", "people log in with orchctl or the dashboard; programs use certificates and tokens"),
     ("ChangeSession", "the dashboard's own login and logout"),
     ("CheckSession", "a manager checks a dashboard session with it"),
+    ("RollbackService", "POST /services/{name}/rollback does the same, through ReturnTo"),
     ("GetNetwork", "GET /networks/{name} gives the same object, through List"),
 ];
 

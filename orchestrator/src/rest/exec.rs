@@ -33,6 +33,7 @@ const CLOSE: u8 = 255;
 const MAX_MESSAGE: usize = 1 << 20;
 /// How long a client may take to read the status and to close its side.
 const LAST_MESSAGES: Duration = Duration::from_mins(10);
+const PING_EVERY: Duration = Duration::from_secs(10);
 const FIRST_SIZE: TerminalSize = TerminalSize { columns: 80, rows: 24 };
 
 /// `GET /v1/services/{name}/exec`, and the same for tasks.
@@ -97,7 +98,12 @@ async fn carry(socket: WebSocket, input: mpsc::Sender<Frame>, mut output: BoxStr
     };
     let writing = async {
         loop {
-            match output.next().await {
+            // While the command does not take its input, only this shows that the client has gone.
+            let Ok(frame) = tokio::time::timeout(PING_EVERY, output.next()).await else {
+                sink.send(Message::Ping(Bytes::new())).await.ok()?;
+                continue;
+            };
+            match frame {
                 Some(Frame::Data { stderr, bytes }) => {
                     sink.send(on_channel(if stderr { STDERR } else { STDOUT }, &bytes)).await.ok()?;
                 }

@@ -24,8 +24,10 @@ fn a_websocket_carries_input_all_output_and_the_exit_code() {
     socket.send(Message::binary([&[0][..], &vec![b'x'; 200_000]].concat())).expect("input");
     socket.send(Message::binary(vec![255, 0])).expect("the end of the input");
     let mut channels: [Vec<u8>; 4] = Default::default();
-    while let Message::Binary(bytes) = socket.read().expect("a message") {
-        channels[usize::from(bytes[0])].extend_from_slice(&bytes[1..]);
+    while channels[3].is_empty() {
+        if let Message::Binary(bytes) = socket.read().expect("a message") {
+            channels[usize::from(bytes[0])].extend_from_slice(&bytes[1..]);
+        }
     }
     assert_eq!((channels[1].len(), channels[2].trim_ascii()), (5_000_000, &b"200000"[..]));
     assert_eq!(serde_json::from_slice::<Value>(&channels[3]).expect("a status"), json!({ "exit_code": 3 }));

@@ -15,12 +15,11 @@ use model::{
     cluster::Object,
     command::Answer,
     login::LoginMethodSpec,
-    message,
-    request::{ApiError, AuthorityView, ErrorCode, KeysView, Request, Response},
+    request::{ApiError, AuthorityView, KeysView, Request, Response},
 };
 use pki::{DeploySecret, DeployToken};
 
-use super::change;
+use super::{change, not_for_browsers};
 use crate::http::{Caller, Refusal, unexpected};
 
 const JOIN_TOKEN_LIFE: Duration = Duration::from_hours(1);
@@ -28,6 +27,7 @@ const DEPLOY_TOKEN_LIFE: Duration = Duration::from_hours(30 * 24);
 const DEPLOY_VERBS: [DeployVerb; 3] = [DeployVerb::Deploy, DeployVerb::Status, DeployVerb::Logs];
 
 pub(super) async fn create_token(caller: Caller, _: String, input: CreateToken) -> Result<NewToken, Refusal> {
+    not_for_browsers(&caller)?;
     let request = Request::CreateToken {
         role: input.role.unwrap_or(JoinRole::Agent),
         ttl: input.ttl.unwrap_or(JOIN_TOKEN_LIFE),
@@ -45,6 +45,7 @@ pub(super) async fn create_deploy_token(
     _: String,
     input: CreateDeployToken,
 ) -> Result<NewDeployToken, Refusal> {
+    not_for_browsers(&caller)?;
     let CreateDeployToken { name, service, image, allow, ttl } = input;
     let authority = caller.authority()?;
     let random = crate::entropy::bytes().map_err(|error| ApiError::internal(error.to_string()))?;
@@ -67,6 +68,7 @@ pub(super) async fn set_login_method(
     _: String,
     input: SetLoginMethod,
 ) -> Result<(), Refusal> {
+    not_for_browsers(&caller)?;
     let SetLoginMethod { name, provider, rules, life, password } = input;
     let spec = Box::new(LoginMethodSpec { name, provider, rules, life: life.unwrap_or(DEFAULT_LIFE) });
     change(&caller, Request::put(Object::LoginMethod { spec, password })).await
@@ -106,11 +108,7 @@ pub(super) async fn certify_user(
 }
 
 async fn issue(caller: &Caller, request: Request) -> Result<IssuedCertificate, Refusal> {
-    // A login of a browser ends with its session; a certificate would outlive that.
-    if caller.is_browser() {
-        let message = message!(CertificateForBrowser);
-        return Err(ApiError::new(ErrorCode::Denied, message).into());
-    }
+    not_for_browsers(caller)?;
     match caller.ask(request).await? {
         Response::Joined { certificate, authority, .. } => Ok(IssuedCertificate { certificate, authority }),
         _ => Err(unexpected().into()),

@@ -14,7 +14,7 @@ use model::{
     traffic::network::AddressPool,
 };
 
-use super::{change, invalid};
+use super::{change, invalid, not_for_browsers};
 use crate::http::{Caller, Refusal, unexpected};
 
 pub(super) async fn read_settings(caller: Caller, _: String, _: NoInput) -> Result<ClusterSettings, Refusal> {
@@ -63,6 +63,7 @@ pub(super) async fn back_up_cluster(
     _: String,
     input: BackUpCluster,
 ) -> Result<Body, Refusal> {
+    not_for_browsers(&caller)?;
     let to = match (input.passphrase, input.recipients) {
         (Some(passphrase), recipients) if recipients.is_empty() => {
             SealTo::Passphrase(Clear::new(passphrase.reveal().as_bytes().to_vec()))
@@ -71,8 +72,13 @@ pub(super) async fn back_up_cluster(
         _ => return Err(invalid("give either a passphrase or recipients")),
     };
     let mut answers = caller.stream(&Request::Backup(to)).await?.boxed();
-    // The first answer is a refusal, or an empty part.
-    let first = answers.next().await.ok_or_else(unexpected)??;
+    // A refusal may follow the first part, which is empty.
+    let first = loop {
+        let reply = answers.next().await.ok_or_else(unexpected)??;
+        if !matches!(&reply.response, Response::Backup(part) if part.is_empty()) {
+            break reply;
+        }
+    };
     let parts = stream::try_unfold(stream::iter([Ok(first)]).chain(answers), |mut answers| async {
         match answers.next().await {
             Some(Ok(Reply { response: Response::Backup(part), .. })) => Ok(Some((part, answers))),

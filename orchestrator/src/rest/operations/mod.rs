@@ -16,7 +16,10 @@ use axum::{
     response::IntoResponse as _,
     routing,
 };
-use model::request::Request as Question;
+use model::{
+    message,
+    request::{ApiError, ErrorCode, Request as Question},
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use self::{access::*, cluster::*, volumes::*, workloads::*};
@@ -65,6 +68,15 @@ async fn read<T: Serialize + DeserializeOwned>(
     }
     Params::<Nothing>::from_request_parts(&mut parts, &()).await?;
     Ok((name, declaration::operations::read(body(caller, given).await?)?))
+}
+
+/// A dashboard session ends with its logout, so it gets no credential that would outlive it.
+fn not_for_browsers(caller: &Caller) -> Result<(), ApiError> {
+    if caller.is_browser() {
+        let message = message!(NotInDashboardSession);
+        return Err(ApiError::new(ErrorCode::Denied, message));
+    }
+    Ok(())
 }
 
 /// Makes a change whose answer says nothing more than that it was accepted.

@@ -5,7 +5,6 @@ macro_rules! access { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next!
     AboutNode { node: String, why: Message } => "node {node} {why}";
     AskOwningTeam { cause: Message, command: String } => "{cause}, or its team for `{command}`";
     BeyondToken { token: String, why: Message } => "{token} does not allow this: {why}";
-    CertificateForBrowser => "a dashboard session gets no certificate; use orchctl login";
     CertificateRequired { identity: String } =>
         "{identity} may only join or log in; for this it needs a certificate";
     CertificateWithIdToken { identity: String } =>
@@ -79,6 +78,7 @@ macro_rules! access { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next!
          the cluster";
     NodeWithoutTask { name: String } => "its node speaks for service {name} and has no task of it (any more)";
     NotADeployer { identity: String } => "{identity} is no deployer";
+    NotInDashboardSession => "a dashboard session creates no credentials or backups; use orchctl";
     OfOtherTeam { name: String } =>
         "\"{name}\" belongs to another team; orchctl ps shows the states of its tasks";
     OtherLoginsInProgress => "other logins of this name are under way; ask again";
