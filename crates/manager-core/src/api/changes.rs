@@ -208,11 +208,15 @@ fn need_not_wait(store: &Store, effects: &Effects, work: &Work) -> Result<(), Ap
             is_settled(*id)?;
             store.way_back(*id, *to).map_or(Ok(()), |spec| has_no_writer_coming(effects, &spec))?;
         }
-        // One that names a state to come would land behind the change that makes it.
+        // One that names a state to come would be judged by another state than it changes.
         Command::UpdateService { id, expected, .. }
-            if store.service(*id).is_some_and(|it| it.generation < *expected) =>
+            if let Some(service) = store.service(*id).filter(|it| it.generation < *expected) =>
         {
-            is_settled(*id)?
+            is_settled(*id)?;
+            let (kind, name) = ("service".to_owned(), service.spec.name.clone());
+            return Err(
+                Rejection::Stale { kind, name, expected: *expected, actual: service.generation }.into()
+            );
         }
         Command::SteerRollout { id, release, step, .. }
             if *step == RolloutStep::Abort

@@ -36,10 +36,12 @@ fn a_declaration_that_is_proposed_beside_a_policy_is_refused_if_it_comes_after_i
     world.admin(Request::GetStatus);
     let policy = world.ask(ONE, admin(), Some(1), set());
     let late = world.ask(ONE, admin(), Some(2), create("web"));
-    assert!(world.store(ONE).policies().is_empty(), "the leader admits it without knowing of the policy");
+    assert!(world.store(ONE).policies().is_empty(), "the policy is still on its way");
     world.until("both are answered", |world| world.answer(policy).is_some() && world.answer(late).is_some());
     world.answer(policy).expect("an answer").as_ref().expect("set");
-    let refusal = world.answer(late).expect("an answer").as_ref().expect_err("refused");
+    let put_off = world.answer(late).expect("an answer").as_ref().expect_err("not admitted");
+    assert_eq!(put_off.code, ErrorCode::Unavailable, "the manager that was asked sends it again");
+    let refusal = world.insist_as(admin(), 2, create("web")).expect_err("refused");
     assert_eq!(refusal.code, ErrorCode::Denied);
     assert!(
         refusal.message.as_str().contains("require.digest") && refusal.message.as_str().contains("ask ops"),

@@ -332,7 +332,7 @@ fn key_that_counts_no_more_refuses_the_way_back_and_the_next_change_and_stops_no
 }
 
 #[test]
-fn policy_that_is_applied_between_propose_and_apply_refuses_what_was_not_signed_for_it() {
+fn policy_that_is_on_its_way_refuses_what_was_not_signed_for_it() {
     let mut world = World::new(72);
     world.admin(Request::GetStatus);
     let mut spec = PolicySpec { name: "signed".into(), ..PolicySpec::default() };
@@ -341,8 +341,10 @@ fn policy_that_is_applied_between_propose_and_apply_refuses_what_was_not_signed_
     let first = world.ask(ONE, admin(), Some(1), set);
     let late = world.ask(ONE, admin(), Some(2), Request::CreateService(of(TAG).into()));
     world.until("both are answered", |world| world.answer(first).is_some() && world.answer(late).is_some());
-    let refusal = world.answer(late).expect("an answer").as_ref().expect_err("refused");
-    assert!(refusal.message.as_str().contains("require.signed_by"), "{refusal}");
+    world.answer(late).expect("an answer").as_ref().expect_err("not admitted");
+    world
+        .insist_as(admin(), 2, Request::CreateService(of(TAG).into()))
+        .expect_err("refused when it is sent again");
     assert_eq!(world.store(ONE).services().count(), 0);
 }
 
