@@ -168,7 +168,10 @@ impl Pieces {
                     piece = &mut next => Some(piece),
                     _ = looks.tick() => None,
                 };
-                if stalls.wake(Instant::now()) && engine.is_known_to_run(&id).await {
+                // An engine that was stalled too may not answer at the first time.
+                let is_in_doubt =
+                    stalls.wake(Instant::now()) || (stalls.read_since.is_some() && piece.is_none());
+                if is_in_doubt && engine.is_known_to_run(&id).await {
                     stalls.note_running();
                 }
                 if let Some(piece) = piece {

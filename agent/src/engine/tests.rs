@@ -246,7 +246,7 @@ fn what_cannot_run_is_refused_by_kind() {
         };
         let unbound = ContainerSpec { mounts: vec![bind], ..mimic() };
         let error = engine.call(make(31, unbound)).await.unwrap_err();
-        assert_eq!(error.kind, EngineErrorKind::MountMissing);
+        assert_eq!(error.kind, EngineErrorKind::BindMissing);
         assert!(error.message.contains("/nowhere/at/all"), "{error:?}");
         let of_size = |size: &str| {
             let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", size)];

@@ -445,7 +445,9 @@ fn silent() -> tonic::Status {
 fn read_reply(reply: CallReply) -> Attempt {
     let malformed = |error: codec::CodecError| Attempt::Refused(ApiError::internal(error.to_string()));
     match reply.outcome {
-        Some(Outcome::Reply(bytes)) => Reply::from_bytes(&bytes).map_or_else(malformed, Attempt::Answered),
+        Some(Outcome::Reply(bytes)) => Reply::from_bytes(&bytes).map_or_else(malformed, |reply| {
+            Attempt::Answered(Reply { response: reply.response.judged(crate::output::age::now()), ..reply })
+        }),
         Some(Outcome::Error(bytes)) => ApiError::from_bytes(&bytes).map_or_else(malformed, |error| {
             if matches!(error.code, ErrorCode::Unavailable | ErrorCode::NotLeader) {
                 Attempt::Busy(error)

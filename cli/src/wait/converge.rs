@@ -137,7 +137,7 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     let tasks: BTreeMap<TaskId, &Task> = view.tasks.iter().map(|task| (task.id, task)).collect();
     let mut lines: Vec<Line> =
         ours.filter(|_| expected.release).map(|rollout| release_line(service, rollout)).into_iter().collect();
-    let is_unreachable = ours.is_none() && view.conditions.have(ReasonCode::ReplicasUnreachable);
+    let is_unreachable = awaits_nodes(view, ours) && view.conditions.have(ReasonCode::ReplicasUnreachable);
     for SlotStatus { slot, task, phase } in &view.slots {
         let task = task.and_then(|id| tasks.get(&id).copied());
         let done = match phase {
@@ -167,25 +167,30 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     Judgement { verdict: verdict(view, expected, ours, nodes), lines }
 }
 
-/// Whether a reason for which the service is not ready keeps the command waiting. `is_own_rollout`: the
-/// change has begun the service's rollout.
-fn is_awaited(reason: &Reason, expected: &Expected, is_own_rollout: bool) -> bool {
+/// Whether a reason for which the service is not ready keeps the command waiting. `awaits_nodes`: nodes that
+/// cannot be reached are waited for.
+fn is_awaited(reason: &Reason, expected: &Expected, awaits_nodes: bool) -> bool {
     match reason {
         // The change was of the count alone.
         Reason::RolloutOnHold { .. } => expected.replicas.is_none(),
         // A replica without a place holds no release up, and so no pipeline that has brought it.
         Reason::ReplicasUnplaceable { .. } => !expected.release,
-        // For a release, the managers decide what it means that they cannot reach the nodes.
-        Reason::ReplicasUnreachable { .. } => !is_own_rollout,
+        Reason::ReplicasUnreachable => awaits_nodes,
         // Waiting changes nothing about these.
         Reason::ReleasePaused { .. }
         | Reason::PromotionAwaited { .. }
         | Reason::ReplicasHaveFailed { .. }
         | Reason::ReplicasLeftBehind { .. }
-        | Reason::JobHasFailed { .. }
-        | Reason::JobIsRunning { .. } => false,
+        | Reason::JobHasFailed
+        | Reason::JobIsRunning => false,
         _ => true,
     }
+}
+
+/// For a release, the managers decide what it means that they cannot reach the nodes. A global service
+/// runs wherever a node is up.
+fn awaits_nodes(view: &ServiceView, ours: Option<&Rollout>) -> bool {
+    ours.is_none() && view.service.spec.mode != Mode::Global
 }
 
 /// How far a job has come: a line for each of its slots that has begun, and one for all.
@@ -263,7 +268,25 @@ fn verdict(view: &ServiceView, expected: &Expected, ours: Option<&Rollout>, node
         return Verdict::Held(format!("{name}: {}", task_text(held, nodes)));
     }
     let Some(ready) = view.conditions.get(ConditionType::Ready) else { return Verdict::Working };
-    if ready.message.reasons().into_iter().any(|reason| is_awaited(reason, expected, ours.is_some())) {
+    if ready
+        .message
+        .reasons()
+        .into_iter()
+        .any(|reason| is_awaited(reason, expected, awaits_nodes(view, ours)))
+    {
+        return Verdict::Working;
+    }
+    // An earlier rollout has given up on these replicas, but they are still restarted.
+    let may_recover = |slot: &SlotStatus| {
+        matches!(slot.phase, SlotPhase::LeftBehind | SlotPhase::Failed)
+            && view.tasks.iter().any(|task| {
+                Some(task.id) == slot.task
+                    && task.is_active()
+                    && !task.observed.state.is_terminal()
+                    && !task.observed.is_healthy()
+            })
+    };
+    if ours.is_none() && view.slots.iter().any(may_recover) {
         return Verdict::Working;
     }
     if ready.message.has(ReasonCode::ReplicasHaveFailed)

@@ -463,8 +463,7 @@ fn a_first_deployment_that_is_repeated_between_two_crashes_has_not_arrived() {
         task.observed.attempts.push(model::service::task::Attempt { ran, ..Default::default() });
         let service = Service { updated: ClusterTime(2), ..service(1) };
         let view = view_of(service, vec![task], Vec::new());
-        let is_steady =
-            Watched::default().until(&view, &Expected::default(), std::time::Instant::now()).is_none();
+        let is_steady = judge(&view, &Expected::default(), &Nodes::new()).verdict == Verdict::Converged;
         (is_between_crashes(&view), is_steady)
     };
     // Ahead, so that a slow machine changes nothing.

@@ -113,7 +113,8 @@ async fn a_failed_rollout_exits_3_with_the_reason_and_the_exit_of_the_task() {
 #[tokio::test]
 async fn the_same_value_again_fails_while_replicas_have_failed_with_it() {
     let mut view = failed(RolloutState::Done);
-    view.service.rollout.as_mut().expect("a rollout").message = message!(LoggedError { detail: "1 failed" });
+    view.service.rollout.as_mut().expect("a rollout").message =
+        message!(ReplicasFailed { failed: 1_u64, skipped: 0_u64 });
     let secret = with_new_secret(&mut view.service);
     let others = standing(move || view.clone());
     let script = move |request: &Request, number| match request {

@@ -262,7 +262,7 @@ mod tests {
         };
         let error = resolved(&request, "x", &[], Some(&holds)).unwrap_err();
         assert!(!holds.has_any());
-        assert_eq!(error.kind, EngineErrorKind::MountMissing);
+        assert_eq!(error.kind, EngineErrorKind::BindMissing);
         assert!(error.message.ends_with("/nonexistent/data"), "{}", error.message);
     }
 

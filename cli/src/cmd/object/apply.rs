@@ -564,9 +564,18 @@ fn may_end(failure: &Failure, declared: &Document) -> bool {
         }
         (Some(ErrorCode::Denied), _) if kind != "share" => failure.names(name) && failure.names(kind),
         // A secret and a config often have one name.
-        (_, "secret" | "config") => failure.names(name) && failure.names(kind),
+        (_, "secret" | "config") => failure.names(name) && is_about_items(failure, kind),
         _ => failure.names(name),
     }
+}
+
+/// Whether a refusal is about a secret or config, by a field of its reason or by the path of a problem.
+fn is_about_items(failure: &Failure, kind: &str) -> bool {
+    let without_kind =
+        [ReasonCode::MountNeedsSecret, ReasonCode::ConfigNeedsSecret, ReasonCode::CertificateSecretInvalid];
+    failure.names(kind)
+        || failure.names(&format!("{kind}s"))
+        || without_kind.into_iter().any(|it| failure.has(it))
 }
 
 /// A refusal with what it is about, and what was left undone for it.

@@ -174,7 +174,10 @@ pub mod tests {
     use super::*;
 
     pub fn seen() -> Seen {
-        let row = |name: &str, healthy: u32| json!({ "name": name, "image": "i", "job": false, "wanted": 2, "healthy": healthy, "may": [], "replicas": [] });
+        let row = |name: &str, healthy: u32| {
+            let level = (healthy == 0).then_some("down");
+            json!({ "name": name, "image": "i", "job": false, "wanted": 2, "healthy": healthy, "level": level, "may": [], "replicas": [] })
+        };
         let problem = json!({
             "level": "down", "kind": "service", "name": "sync", "summary": "slot 1 ends again\nand again", "since": 0,
             "restarts": 4, "reasons": [], "logs": null, "frozen": false,

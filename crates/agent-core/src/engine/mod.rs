@@ -48,7 +48,7 @@ pub enum EngineCall {
     FindImage {
         /// Names, digests or ids.
         images: Vec<String>,
-        /// Paths of the node; [`EngineErrorKind::MountMissing`] when it lacks one.
+        /// Paths of the node; [`EngineErrorKind::BindMissing`] when it lacks one.
         binds: Vec<String>,
     },
     /// Make a container, without starting it. Answered by [`OpOutcome::Created`];

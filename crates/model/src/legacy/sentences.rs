@@ -3,7 +3,7 @@
 //! Those releases decided by the phrases below, so the phrases never changed. A sentence keeps its
 //! words; it gets a reason only if a decision depends on that, and `Unknown` otherwise.
 
-use crate::{message, status::Message};
+use crate::{message, status::message::Message};
 
 const SKIPPED: &str = " skipped because their node is down or paused";
 

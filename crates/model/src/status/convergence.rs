@@ -16,7 +16,7 @@ use crate::{
     id::{NodeId, TaskId},
     message,
     node::{NodeClass, NodeState},
-    request::{ServiceView, SlotPhase, SlotStatus, TaskNode},
+    request::{Response, ServiceView, SlotPhase, SlotStatus, TaskNode},
     service::{
         Mode, Promotion, Rollout, RolloutState, Service, Slot,
         job::JobState,
@@ -64,6 +64,38 @@ impl ServiceView {
         let Convergence { conditions, slots, surplus } = replicas.judge();
         Self { conditions, slots, surplus, ..self }
     }
+}
+
+impl Response {
+    /// Judges services that a manager has not judged. A new `orchctl` upgrades the cluster, and until
+    /// then must not take a service without conditions for well.
+    #[must_use]
+    pub fn judged(mut self, now: ClusterTime) -> Self {
+        match self {
+            Self::Service(view) if view.conditions.0.is_empty() => {
+                let healthy = view.tasks.iter().filter(|task| task.is_active() && task.observed.is_healthy());
+                let serving =
+                    (u32::try_from(healthy.count()).unwrap_or(u32::MAX), view.wanted.unwrap_or_default());
+                return Self::Service(Box::new(view.judged(serving, now)));
+            }
+            Self::Services(ref mut rows) => {
+                for row in rows.iter_mut().filter(|row| row.conditions.0.is_empty()) {
+                    row.conditions.0.push(degraded(&row.service, (row.healthy, row.wanted)));
+                }
+            }
+            _ => {}
+        }
+        self
+    }
+}
+
+fn degraded(service: &Service, (ready, desired): (u32, u32)) -> Condition {
+    let missing = match ready {
+        _ if ready >= desired || service.job.is_some() => Message::default(),
+        0 => message!(NoReplicaAvailable { desired }),
+        _ => message!(ReplicasMissing { ready, desired }),
+    };
+    Condition::new(ConditionType::Degraded, !missing.is_empty(), missing)
 }
 
 impl Rollout {
@@ -227,18 +259,12 @@ impl<'a> Replicas<'a> {
         let problems = if job == Some(JobState::Complete) { Message::default() } else { problems };
         let is_progressing = !under_way.is_empty() && job.is_none_or(|job| job == JobState::Running);
         let under_way = if is_progressing { under_way } else { Message::default() };
-        let (ready, desired) = self.serving;
-        let missing = match ready {
-            _ if ready >= desired || job.is_some() => Message::default(),
-            0 => message!(NoReplicaAvailable { desired }),
-            _ => message!(ReplicasMissing { ready, desired }),
-        };
         let changes = self.tasks.iter().map(|task| task.healthy_since.unwrap_or_default().max(task.since));
         let since = changes.chain(rollout.map(|rollout| rollout.since)).fold(service.updated, Ord::max);
         let all = [
             Condition::ready(problems),
             Condition::new(ConditionType::Progressing, is_progressing, under_way),
-            Condition::new(ConditionType::Degraded, !missing.is_empty(), missing),
+            degraded(service, self.serving),
         ];
         Conditions(all.map(|condition| condition.observed(since, Some(service.generation))).into())
     }

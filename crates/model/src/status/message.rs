@@ -1,9 +1,11 @@
 //! A reason together with its words.
 
-use super::value::Value;
 use std::{cell::Cell, cmp::Ordering, collections::BTreeMap, fmt, sync::Arc};
 
-use super::reasons::{Reason, ReasonCode};
+use super::{
+    reasons::{Reason, ReasonCode},
+    value::Value,
+};
 
 /// Makes a [`Message`] from a [`Reason`] and its fields, which are copied. A text field takes anything
 /// that implements `Display`.

@@ -8,7 +8,7 @@
 
 mod condition;
 pub mod convergence;
-mod message;
+pub(crate) mod message;
 mod object;
 pub mod readiness;
 mod reasons;

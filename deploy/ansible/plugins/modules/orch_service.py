@@ -83,11 +83,15 @@ def wait_until_healthy(module, manager, name, earlier):
             module.fail_json(msg="the release is %s: %s" % (rollout["state"], rollout.get("message", "")))
         if "JobHasFailed" in reasons:
             module.fail_json(msg="the job has failed: " + service["job"].get("message", ""))
-        if ready["status"] == "True" or "PromotionAwaited" in reasons:
+        degraded = next(condition for condition in view["conditions"] if condition["type"] == "Degraded")
+        # People switch off workstations that run a global service.
+        is_whole = degraded["status"] == "False" or service["spec"].get("mode") == "global"
+        if (ready["status"] == "True" and is_whole) or "PromotionAwaited" in reasons:
             return
         if time.monotonic() > deadline:
             why = manager.ask("GET", "/v1/services/%s/why" % name)
-            module.fail_json(msg=ready["message"], reason=ready["reason"], why=why)
+            cause = degraded if ready["status"] == "True" else ready
+            module.fail_json(msg=cause["message"], reason=cause["reason"], why=why)
         time.sleep(1)
 
 
