@@ -192,7 +192,10 @@ impl Manager {
             self.follow_role();
             self.raft.take_due_snapshot(&mut self.effects);
             if self.raft.is_serving() {
+                let read_rounds = self.raft.read_rounds();
                 self.work_as_leader();
+                // Otherwise the round's messages would wait for the next timer.
+                moved |= self.raft.read_rounds() != read_rounds;
             }
             // Last, so that all proposals of this round share one write.
             moved |= self.raft.flush_proposals(&mut self.effects);

@@ -221,8 +221,14 @@ impl Raft {
 
     /// Asks a quorum whether this manager still leads. Returns the number that the answer will have.
     pub(crate) fn read_index(&mut self) -> Option<u64> {
+        self.node.read_index(self.read_rounds + 1).ok()?;
         self.read_rounds += 1;
-        self.node.read_index(self.read_rounds).ok().map(|_| self.read_rounds)
+        Some(self.read_rounds)
+    }
+
+    /// How many read rounds have begun.
+    pub(crate) fn read_rounds(&self) -> u64 {
+        self.read_rounds
     }
 
     pub(crate) fn transfer_leader(&mut self, to: MemberId) {

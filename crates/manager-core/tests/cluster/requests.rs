@@ -704,3 +704,12 @@ fn a_watch_ends_when_its_manager_is_cut_off() {
     let last = world.replies[&watch].last().expect("answers").as_ref();
     assert_eq!(last.map_err(|error| error.code).err(), Some(ErrorCode::Unavailable));
 }
+
+#[test]
+fn an_idle_manager_answers_a_read_without_waiting_for_a_timer() {
+    let mut world = World::new(77);
+    world.admin(Request::GetStatus);
+    world.run_for(Duration::from_secs(1));
+    let read = world.ask(ONE, admin(), None, Request::ListServices);
+    assert!(world.answer(read).is_some_and(Result::is_ok));
+}
