@@ -160,6 +160,7 @@ impl LongPort {
             ("http", "" | "true") => drop(self.http()),
             ("sticky", "" | "true") => self.http().sticky = true,
             ("no-retry", "" | "true") => self.http().no_retry = true,
+            ("retry-writes", "" | "true") => self.http().retry_writes = true,
             ("host", _) => self.http().hosts.push(value.to_owned()),
             ("path", _) => value.clone_into(&mut self.http().path),
             ("timeout", _) => self.http().timeout = duration(value)?,
@@ -183,7 +184,7 @@ impl LongPort {
             _ => {
                 return Err(format!(
                     "unknown part \"{key}\"; known are published=, target=, protocol=, mode=host, proxy-protocol, http, \
-                     sticky, no-retry, host=, path=, timeout=, try-timeout=, slow-start=, \
+                     sticky, no-retry, retry-writes, host=, path=, timeout=, try-timeout=, slow-start=, \
                      trusted-proxy=, backend=, log=, log-mask=, log-query, tls= and redirect-https"
                 ));
             }

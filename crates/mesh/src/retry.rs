@@ -74,9 +74,10 @@ impl Budget {
     }
 }
 
-/// Whether a method may be carried out twice.
-pub fn is_idempotent(method: &str) -> bool {
-    matches!(method, "GET" | "HEAD" | "OPTIONS" | "PUT" | "DELETE")
+/// Whether a request may be carried out twice. Many applications' PUT and DELETE are not idempotent, so
+/// the port has to say that they are.
+pub fn is_idempotent(method: &str, retry_writes: bool) -> bool {
+    matches!(method, "GET" | "HEAD" | "OPTIONS") || (retry_writes && matches!(method, "PUT" | "DELETE"))
 }
 
 /// Whether a request that has already failed in one replica is kept from a third, since the second
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     fn check(failure: Failure, method: &str, body: Body) -> bool {
-        let attempt = Attempt { idempotent: is_idempotent(method), body, tries: 1 };
+        let attempt = Attempt { idempotent: is_idempotent(method, false), body, tries: 1 };
         may_retry(failure, attempt, &mut Budget::default())
     }
 
@@ -116,15 +117,16 @@ mod tests {
 
     #[test]
     fn what_may_have_been_done_is_repeated_only_where_twice_is_as_good_as_once() {
-        for method in ["GET", "HEAD", "OPTIONS", "PUT", "DELETE"] {
+        for method in ["GET", "HEAD", "OPTIONS"] {
             assert!(check(Failure::Broken, method, Body::Kept), "{method}");
             assert!(check(Failure::Late, method, Body::Kept), "{method}");
         }
-        for method in ["POST", "PATCH", "CONNECT"] {
+        for method in ["POST", "PATCH", "CONNECT", "PUT", "DELETE"] {
             assert!(!check(Failure::Broken, method, Body::Kept), "{method}");
         }
-        assert!(!check(Failure::Broken, "PUT", Body::Streamed));
-        assert!(!check(Failure::Broken, "PUT", Body::Begun));
+        assert!(!check(Failure::Broken, "GET", Body::Streamed));
+        assert!(!check(Failure::Broken, "GET", Body::Begun));
+        assert_eq!(["PUT", "DELETE", "POST"].map(|method| is_idempotent(method, true)), [true, true, false]);
     }
 
     #[test]

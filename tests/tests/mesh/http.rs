@@ -44,7 +44,9 @@ fn requests_of_one_connection_are_spread_over_the_replicas() {
 fn no_repeatable_request_fails_when_a_replica_is_killed_under_load() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let backends = two(target);
-    mesh.serve(&config(http(port, target), &[1, 2]));
+    let mut published = http(port, target);
+    published.http.as_mut().unwrap().retry_writes = true;
+    mesh.serve(&config(published, &[1, 2]));
     let loads = ["GET", "PUT"].map(|method| Load::start(port, 3, method, false));
     loads.iter().for_each(|load| load.wait_for(300));
     backends[0].kill();
@@ -356,6 +358,15 @@ fn without_retries_a_request_that_was_sent_reaches_one_replica() {
     (0..10).for_each(|_| assert_eq!(get(port, "/").status, 200));
     assert_eq!(get(port, "/break").status, 502);
     assert_eq!(backends.iter().map(Backend::requests).sum::<usize>(), 11);
+}
+
+#[test]
+fn a_put_that_was_sent_reaches_one_replica() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backends = two(target);
+    mesh.serve(&config(http(port, target), &[1, 2]));
+    assert_eq!(Client::connect(port).unwrap().ask("PUT", "/break", "", "a row").unwrap().status, 502);
+    assert_eq!(backends.iter().map(Backend::requests).sum::<usize>(), 1);
 }
 
 #[test]

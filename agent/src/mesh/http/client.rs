@@ -19,7 +19,6 @@ use mesh::{
         request::{self, Forwarded, Request},
         space, write_field,
     },
-    retry,
     table::Port,
 };
 use rustix::net::sockopt;
@@ -102,8 +101,7 @@ pub struct Asked {
     pub client: SocketAddr,
     /// The client speaks TLS, with us or with a trusted proxy.
     pub secure: bool,
-    /// It may be carried out twice.
-    pub idempotent: bool,
+
     /// It has a body, kept or not.
     pub has_body: bool,
     /// Its replica may take the connection for this client's from then on.
@@ -284,7 +282,7 @@ impl<'a, S: ClientStream> Client<'a, S> {
             request: request.forward(from),
             client,
             secure: from.secure,
-            idempotent: retry::is_idempotent(request.method),
+
             has_body: request.framing != Framing::Empty,
             binds_connection: request.binds_connection,
             terms: Terms {

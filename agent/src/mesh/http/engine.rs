@@ -215,7 +215,9 @@ impl Exchange<'_> {
         let cookies = if self.route.settings.sticky { self.asked.request.cookies() } else { "".into() };
         let cookie = rules::cookie(&cookies, &service.cookie);
         let named = cookie.and_then(|cookie| service.named(cookie));
-        let idempotent = self.asked.idempotent && !self.route.settings.no_retry;
+        let settings = &self.route.settings;
+        let idempotent = !settings.no_retry
+            && mesh::retry::is_idempotent(self.asked.request.method(), settings.retry_writes);
         let repeatable = idempotent && client.upload.is_none();
         let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };

@@ -241,6 +241,9 @@ pub struct HttpPort {
     /// applications that a single request can bring down.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_retry: bool,
+    /// A PUT or DELETE that was sent to a replica may go to another one, as a GET does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub retry_writes: bool,
     /// How long one replica may take until its answer begins; then another one is tried, if the request
     /// allows it. One that hangs is left before. By default only `timeout` counts.
     pub try_timeout: Duration,
@@ -313,6 +316,7 @@ impl Default for HttpPort {
             path: "/".to_owned(),
             sticky: false,
             no_retry: false,
+            retry_writes: false,
             try_timeout: MAX_ANSWER,
             timeout: Duration::from_secs(60),
             trusted_proxies: Vec::new(),
