@@ -81,10 +81,7 @@ pub(super) const UNSUPPORTED_ITEM: Keys = &[
 ];
 
 /// Keys of a port that have no effect.
-pub(super) const IGNORED_PORT: Keys = &[
-    ("name", "ports have no names"),
-    ("app_protocol", "x-orch: publish: published=80,target=8080,http is for HTTP"),
-];
+pub(super) const IGNORED_PORT: Keys = &[("name", "ports have no names")];
 
 /// Keys of an entry in `depends_on` that have no effect.
 pub(super) const IGNORED_DEPENDENCY: Keys = &[

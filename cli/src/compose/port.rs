@@ -2,8 +2,11 @@
 
 use declaration::swarm;
 use model::{
-    service::container::{PortSpec, Protocol},
-    traffic::route::IngressPort,
+    service::{
+        ServiceSpec,
+        container::{PortSpec, Protocol},
+    },
+    traffic::route::{Backend, HttpPort, IngressPort},
 };
 use serde_json::Value;
 
@@ -30,6 +33,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec
                 target: section.text("target").unwrap_or_default(),
                 protocol: section.text("protocol").unwrap_or_default(),
                 on_host: section.read("mode", swarm::is_host_mode).unwrap_or_default(),
+                app_protocol: section.text("app_protocol").unwrap_or_default().to_lowercase(),
             };
             section.ignore(keys::IGNORED_PORT);
             section.finish();
@@ -49,6 +53,13 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec
     }
     let published = notes.check(&path, port.all());
     let published = published.unwrap_or_default();
+    let is_proxied =
+        published.iter().any(|port| matches!(port, Published::Ingress(port) if port.http.is_some()));
+    if !port.app_protocol.is_empty() && !is_proxied {
+        let why =
+            "only http and h2c have an effect, on a TCP port with a published number and without mode: host";
+        notes.remark(&format!("{path}.app_protocol"), Verdict::Ignored(why.to_owned()));
+    }
     if published.iter().any(|port| matches!(port, Published::Host(port) if port.protocol == Protocol::Udp)) {
         let text = "UDP is published on the nodes that have a replica";
         notes.remark(&path, Verdict::Mapped(text.to_owned()));
@@ -59,12 +70,32 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec
     published
 }
 
+/// Says once what `app_protocol` would bring, if the health check asks a plain port by HTTP.
+pub(super) fn suggest_http(spec: &ServiceSpec, service: &Section<'_>) {
+    let test = spec.template.container.healthcheck.iter().flat_map(|check| &check.test);
+    let urls = test.flat_map(|word| word.split("http://").skip(1));
+    let asked = Vec::from_iter(urls.map(|url| {
+        let authority = url.split(['/', ' ', '"', '\'', '?']).next().unwrap_or_default();
+        authority.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(80)
+    }));
+    let is_plain = |port: &&IngressPort| port.http.is_none() && !port.proxy_protocol;
+    if let Some(port) = spec.ports.iter().filter(is_plain).find(|port| asked.contains(&port.target)) {
+        let text = format!(
+            "port {} is passed on as TCP. With app_protocol: http, requests are counted and retried, and a \
+             release is judged by its answers",
+            port.published
+        );
+        service.notes.remark(&service.at("ports"), Verdict::Mapped(text));
+    }
+}
+
 struct Port {
     address: Option<String>,
     published: String,
     target: String,
     protocol: String,
     on_host: bool,
+    app_protocol: String,
 }
 
 fn short(text: &str) -> Result<Port, String> {
@@ -76,7 +107,14 @@ fn short(text: &str) -> Result<Port, String> {
         None => (None, rest),
     };
     let (published, target) = (published.to_owned(), target.to_owned());
-    Ok(Port { address, published, target, protocol: protocol.to_owned(), on_host: false })
+    Ok(Port {
+        address,
+        published,
+        target,
+        protocol: protocol.to_owned(),
+        on_host: false,
+        app_protocol: String::new(),
+    })
 }
 
 impl Port {
@@ -99,11 +137,16 @@ impl Port {
         if published.len() != targets.len() {
             return Err(format!("{} and {} are not as many ports", self.published, self.target));
         }
+        let http = match self.app_protocol.as_str() {
+            "http" => Some(HttpPort::default()),
+            "h2c" => Some(HttpPort { backend: Backend::H2c, ..HttpPort::default() }),
+            _ => None,
+        };
         let one = |(published, target): (u16, u16)| match protocol {
             Protocol::Tcp if published > 0 && !self.on_host => Published::Ingress(Box::new(IngressPort {
                 published,
                 target,
-                http: None,
+                http: http.clone(),
                 proxy_protocol: false,
             })),
             _ => Published::Host(PortSpec { target, published, protocol }),

@@ -111,6 +111,7 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         if let Some(failover) = spec.failover.as_mut().filter(|it| known.services.contains(&it.peer)) {
             failover.peer = known.scoped(&failover.peer);
         }
+        port::suggest_http(&spec, &service);
         return spec;
     }
     match notes.check(&path, scheduled(own.unwrap_or_default(), &spec, &service)) {

@@ -795,3 +795,22 @@ fn wrong_shape_deeper_in_a_key_is_not_dropped_in_silence() {
     let error = file("network_mode: host, networks: [back]", "networks: { back: {} }").unwrap_err();
     assert_eq!(error.problems[0].path, "services.web.networks");
 }
+
+#[test]
+fn app_protocol_makes_an_http_port_and_is_suggested_for_one_that_speaks_http() {
+    let stack = one(r#"
+services:
+  web: { image: a, ports: [{ target: 8080, published: 80, app_protocol: http }] }
+  tls: { image: a, ports: [{ target: 8443, published: 443, app_protocol: https }] }
+  plain:
+    image: a
+    ports: ["9990:9990", "8081:8080"]
+    healthcheck: { test: "curl -f http://localhost:8080/ispyb/" }
+"#);
+    assert!(service(&stack, "lab_web").ports[0].http.is_some());
+    assert!(service(&stack, "lab_tls").ports[0].http.is_none());
+    assert!(matches!(verdict(&stack, "services.tls.ports[0].app_protocol"), Verdict::Ignored(_)));
+    let hint = verdict(&stack, "services.plain.ports");
+    assert!(matches!(hint, Verdict::Mapped(text) if text.starts_with("port 8081 ")), "{hint:?}");
+    assert_eq!(*verdict(&stack, "services.web.ports"), Verdict::Honoured);
+}
