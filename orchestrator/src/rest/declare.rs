@@ -151,6 +151,7 @@ impl Kind {
     fn kept(&self) -> &'static [&'static str] {
         match self.is {
             Is::Object(ObjectKind::Cron) => &["suspended"],
+            Is::Node => &["availability", "class", "labels", "resources"],
             Is::Object(ObjectKind::Item(_)) => &["labels", "template"],
             _ => &[],
         }
@@ -312,6 +313,16 @@ impl Kind {
         match self.is {
             Is::Object(ObjectKind::User) if wanted["disabled"].is_null() => {
                 wanted["disabled"] = (present["disabled"] == true).into();
+            }
+            // A file with a node's labels must not end its drain.
+            Is::Node => {
+                let left_out = Vec::from_iter(self.kept().iter().filter(|field| wanted[field].is_null()));
+                for field in left_out {
+                    match (present.get(field), wanted.as_object_mut()) {
+                        (Some(value), _) => wanted[field] = value.clone(),
+                        (None, fields) => _ = fields.and_then(|fields| fields.remove(*field)),
+                    }
+                }
             }
             // Whoever suspended it had a reason.
             Is::Object(ObjectKind::Cron) if wanted["suspended"].is_null() => {

@@ -521,3 +521,16 @@ fn an_export_of_all_applies_to_an_empty_cluster_that_has_the_secrets_it_names() 
     let again = apply(&empty, DECLARATIONS);
     assert!(again.lines().all(|line| line.ends_with(" unchanged")), "{again}");
 }
+
+#[test]
+fn what_a_file_leaves_out_of_a_node_stays() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let spec = || cluster.ctl().json(&["get", "node", "h1"]).expect("the node").to_string();
+    apply(&cluster, "{ kind: node, name: h1, availability: drain }");
+    apply(&cluster, "{ kind: node, name: h1, labels: { rack: r7 } }");
+    assert!(spec().contains("drain") && spec().contains("r7"), "{}", spec());
+    apply(&cluster, "{ kind: node, name: h1, availability: active }");
+    assert!(!spec().contains("drain") && spec().contains("r7"), "{}", spec());
+    apply(&cluster, "{ kind: node, name: h1, labels: {} }");
+    assert!(!spec().contains("r7"), "{}", spec());
+}
