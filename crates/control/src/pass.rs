@@ -398,27 +398,21 @@ impl Pass<'_> {
         PendingReason { message, ..PendingReason::default() }
     }
 
-    /// The frozen nodes, for a replica that is moved, drained or updated: it goes there only if no
-    /// other node can take it.
+    /// The frozen nodes: a task goes there only if no other node can take it. A replica that is restarted
+    /// in place may stay on its own.
     fn frozen_for(&self, fill: &Fill<'_>) -> Vec<NodeId> {
-        let is_drained = |task: &Task| {
-            let node = task.node.and_then(|node| self.store.node(node));
-            node.is_some_and(|node| node.spec.availability == Availability::Drain)
-        };
-        // The next release would wait for the freeze.
-        let is_updated = |task: &Task| {
-            task.template != fill.version
-                && task.node.is_some_and(|node| self.store.freeze_of(node, self.now).is_none())
-        };
-        if self.store.freezes().is_empty()
-            || !fill.previous.is_some_and(|task| task.moves || is_drained(task) || is_updated(task))
-        {
+        if self.store.freezes().is_empty() {
             return Vec::new();
         }
+        let own = fill.previous.filter(|task| !task.moves).and_then(|task| task.node);
         let nodes = self.store.nodes().map(|node| node.id);
-        let frozen: Vec<NodeId> =
+        let mut frozen: Vec<NodeId> =
             nodes.filter(|node| self.store.freeze_of(*node, self.now).is_some()).collect();
-        if frozen.len() < self.store.node_count() { frozen } else { Vec::new() }
+        if frozen.len() == self.store.node_count() {
+            return Vec::new();
+        }
+        frozen.retain(|node| Some(*node) != own);
+        frozen
     }
 
     /// Whether a replica is as well spread on the node of its predecessor as anywhere.
