@@ -203,6 +203,9 @@ impl Seen {
             service.removing
                 && self.status.time < service.updated + container.drain() + container.stop_grace()
         });
+        let is_first_start = row
+            .is_some_and(|row| is_first_start(&row.service, tasks.of(name), self.status.time))
+            && reasons.iter().all(|reason| matches!(reason.aspect, Aspect::Slot(_)));
         // What stands in its way says more than how far the rollout has come.
         let first = reasons.iter().find(|reason| !moves(reason)).or_else(|| reasons.first())?;
         let slot = if let Aspect::Slot(slot) = &first.aspect { Some(slot) } else { None };
@@ -226,6 +229,8 @@ impl Seen {
                 ReasonCode::CertificateExpired,
                 ReasonCode::CertificateWrongHost,
                 ReasonCode::OldCertificateExpired,
+                ReasonCode::MostRequestsFail,
+                ReasonCode::NoRequestAnswered,
             ]
             .into_iter()
             .any(|code| reason.why.has(code))
@@ -248,7 +253,9 @@ impl Seen {
             logs: slot.map(|slot| format!("{own}.{slot}")),
             reasons: reasons.iter().copied().cloned().collect(),
             used_by: if kind == SubjectKind::Volume { self.users_of(name) } else { Vec::new() },
-            frozen: is_stopping || (may_be_frozen && self.is_frozen(own_kind, own, tasks.of(own))),
+            frozen: is_stopping
+                || is_first_start
+                || (may_be_frozen && self.is_frozen(own_kind, own, tasks.of(own))),
         })
     }
 
@@ -313,6 +320,26 @@ fn is_starting(tasks: &[&TaskRow], waiting: &Waiting) -> bool {
             && matches!(&waiting.aspect, Aspect::Slot(slot) if is_slot(slot, row.task.slot, &row.node))
     };
     tasks.iter().copied().any(starts)
+}
+
+/// Whether a new service is only starting, within the time that it has declared for that.
+fn is_first_start(service: &Service, tasks: &[&TaskRow], now: ClusterTime) -> bool {
+    let container = &service.spec.template.container;
+    let probed = container.probes.startup.as_ref().map(|_| container.probes.start_deadline());
+    let allowed =
+        probed.max(container.healthcheck.as_ref().map(|check| check.start_period)).unwrap_or_default();
+    let starts = |TaskRow { task, node_down, .. }: &TaskRow| {
+        (task.observed.state, task.observed.health) == (TaskState::Running, Health::Starting)
+            && task.observed.attempts.is_empty()
+            && task.created < service.created + allowed
+            && now < task.since + allowed
+            && !node_down
+    };
+    let mut unready = tasks
+        .iter()
+        .filter(|row| row.task.is_active() && (row.node_down || !row.task.observed.is_healthy()))
+        .peekable();
+    service.rollout.is_none() && unready.peek().is_some() && unready.all(|row| starts(row))
 }
 
 fn manager(status: &MemberStatus) -> Manager {

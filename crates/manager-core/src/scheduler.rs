@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use control::{Control, Fetch};
+use model::status::ReasonCode;
 use model::{
     access::identity::Identity,
     command::{Command, Decision, Rejection},
@@ -140,7 +141,13 @@ impl Scheduler {
         effects.propose_own(Command::Decide(plan.decisions), Purpose::Decide);
     }
 
-    pub(crate) fn on_decided(&mut self, raft: &Raft, command: &Command, rejected: &[(usize, Rejection)]) {
+    pub(crate) fn on_decided(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        command: &Command,
+        rejected: &[(usize, Rejection)],
+    ) {
         let Some(lead) = &mut self.lead else { return };
         (lead.deciding, lead.stale, lead.is_resuming) = (false, true, false);
         let Command::Decide(decisions) = command else { return };
@@ -153,7 +160,40 @@ impl Scheduler {
                 lead.control.mark(&subject(decision));
             }
         }
+        let is_applied = |position: &usize| rejected.iter().all(|(other, _)| other != position);
+        for (position, decision) in decisions.iter().enumerate() {
+            if let Some(line) = replacement(raft.store(), decision).filter(|_| is_applied(&position)) {
+                effects.warn(line);
+            }
+        }
     }
+}
+
+/// The log line for a decision that ends a replica because of a fault.
+fn replacement(store: &Store, decision: &Decision) -> Option<String> {
+    use ReasonCode::{
+        NodeLeftCluster, ReplacedWhileDown, StartedBeforeDependency, TaskEngineDown, TaskNodeDown,
+        UnreadyTooLong,
+    };
+    let (Decision::StopTask { id, reason, .. } | Decision::LoseTask { id, reason, .. }) = decision else {
+        return None;
+    };
+    let faults = [
+        NodeLeftCluster,
+        ReplacedWhileDown,
+        StartedBeforeDependency,
+        TaskEngineDown,
+        TaskNodeDown,
+        UnreadyTooLong,
+    ];
+    // The cause may quote a container's output, which not every reader of this log may see.
+    let fault = reason.reason().filter(|reason| faults.contains(&reason.code()))?;
+    let task = store.task(*id)?;
+    Some(format!(
+        "replica {}.{} (task {id}) is replaced: {fault}",
+        store.service(task.service)?.spec.name,
+        task.slot
+    ))
 }
 
 /// Marks the runs of crons that the policies forbid.

@@ -31,6 +31,8 @@ const LETTERS: usize = 300;
 const LOGS_LIMIT: Duration = Duration::from_secs(3);
 /// Ids of one receiver that are remembered.
 const MAX_IDS: usize = 256;
+/// The kind of the cause that no manager leads.
+const LEADER: &str = "leader";
 
 /// A message, as programs get it.
 #[derive(Debug, Default, Serialize)]
@@ -146,6 +148,29 @@ impl Message {
             Some(Self { id, .. }) => Self { id, ..self },
             None => self,
         }
+    }
+
+    /// That a manager has found no leader since a time.
+    pub fn no_leader(alert: &str, manager: &str, since: ClusterTime) -> Self {
+        let summary = "this manager finds no leader. Either it is cut off, or most managers are down: then containers \
+                   keep running, but nothing can be changed and no lost replica is replaced";
+        let cause = Cause {
+            level: Level::Down,
+            kind: LEADER.into(),
+            name: manager.into(),
+            summary: summary.into(),
+            since,
+            latest: since,
+            release: None,
+            logs: Vec::new(),
+        };
+        Self { alert: alert.into(), new: vec![cause], ..Self::default() }.written(since)
+    }
+
+    /// The end of [`no_leader`](Self::no_leader).
+    pub fn leader_back(alert: &str, manager: &str, since: ClusterTime, now: ClusterTime) -> Self {
+        let told = Told { kind: LEADER.into(), name: manager.into(), down: true, degraded: false, since };
+        Self { alert: alert.into(), over: vec![told], ..Self::default() }.written(now)
     }
 
     /// One that asks nothing of anybody.

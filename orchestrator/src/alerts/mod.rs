@@ -8,6 +8,7 @@
 //! Read in this order: this file, [`news`], [`message`], [`send`], [`chat`].
 
 mod chat;
+mod leaderless;
 mod message;
 mod news;
 mod send;
@@ -90,8 +91,12 @@ impl Deferred {
     }
 }
 
-/// Sends for as long as it is polled, whenever this manager leads.
+/// Sends for as long as it is polled: whenever this manager leads, and when no manager does.
 pub async fn run(control: Arc<Control>) {
+    tokio::join!(run_as_leader(control.clone()), leaderless::run(&control));
+}
+
+async fn run_as_leader(control: Arc<Control>) {
     let caller = Caller::manager(control.clone());
     let mut standing = control.context.shared.standing.clone();
     while standing.wait_for(|standing| standing.is_leader).await.is_ok() {

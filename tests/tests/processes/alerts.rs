@@ -333,3 +333,44 @@ fn relay_with_an_unknown_certificate_gets_mail_only_if_declared_insecure() -> an
     assert_eq!(greeting(&url, &["--secret", "mail"])?, None);
     Ok(())
 }
+
+/// An alert with a webhook that is told after a second.
+fn pager(cluster: &Cluster) -> Issuer {
+    let pager = Issuer::start().expect("a receiver");
+    let (ca, url) = (cluster.dir().join("ca.pem"), format!("{}/hooks/it", pager.url()));
+    std::fs::write(&ca, pager.authority()).expect("written");
+    let set = ["alert", "set", "it", "--webhook", &url, "--ca", ca.to_str().expect("text"), "--after", "1s"];
+    cluster.ctl().ok(&set).expect("declared");
+    pager
+}
+
+#[test]
+fn somebody_hears_that_no_manager_leads_and_that_one_does_again() {
+    let cluster = Cluster::start(Plan::loopback(3)).expect("managers");
+    let (pager, leader) = (pager(&cluster), cluster.leader().expect("a leader"));
+    let others = [1, 2].map(|offset| cluster.manager((leader + offset) % 3));
+    let heard = |list: &str| {
+        let is_it = |(_, message): &(_, Value)| message[list][0]["kind"] == "leader";
+        pager.posted().iter().any(is_it).then_some(())
+    };
+    others.iter().for_each(|manager| manager.kill().expect("killed"));
+    cluster.ask("the alert", PATIENCE, || heard("new")).expect("the last manager sends it");
+    others.iter().for_each(|manager| manager.start().expect("started"));
+    cluster.ask("its end", PATIENCE, || heard("over")).expect("it is sent");
+}
+
+#[test]
+fn a_first_start_within_its_declared_time_sends_no_alert() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let (pager, ctl) = (pager(&cluster), cluster.ctl());
+    let never = "tcp:9,interval=200ms";
+    ctl.ok(&["service", "create", "--name", "jvm", "--detach", "--probe-startup", never, MIMIC_1])
+        .expect("created");
+    let starts = || Some(ctl.say(&["why", "jvm"]).out).filter(|why| why.contains("has not started yet"));
+    cluster.ask("its probe to fail", PATIENCE, starts).expect("it does");
+    assert_eq!(ctl.say(&["check", "jvm"]).code, 2, "it does not serve");
+    ctl.ok(&["service", "create", "--name", "later", "--detach", MIMIC_FAILING]).expect("created");
+    let names = |name: &str| pager.posted().iter().any(|(_, message)| message.to_string().contains(name));
+    cluster.ask("the alert of the other one", PATIENCE, || names("later: ").then_some(())).expect("sent");
+    assert!(!names("jvm: "));
+}

@@ -132,6 +132,9 @@ impl Agents {
     }
 
     pub(crate) fn on_down(&mut self, store: &Store, effects: &mut Effects, node: NodeId) {
+        if let Some(node) = store.node(node).filter(|node| node.state == NodeState::Down) {
+            effects.warn(format!("node {} is down: {}", node.facts.hostname, node.message));
+        }
         if let Some(lead) = &mut self.lead {
             lead.downing.remove(&node);
         }

@@ -172,7 +172,9 @@ impl Manager {
             Purpose::Issue(issue) => {
                 self.pki.on_issue_applied(self.raft.store(), &mut self.effects, *issue, applied)
             }
-            Purpose::Decide => self.scheduler.on_decided(&self.raft, &entry.command, &applied.rejected),
+            Purpose::Decide => {
+                self.scheduler.on_decided(&self.raft, &mut self.effects, &entry.command, &applied.rejected)
+            }
             Purpose::Register { node } => {
                 self.agents.on_registered(&self.raft, &mut self.effects, &self.pki, node, applied.outcome)
             }

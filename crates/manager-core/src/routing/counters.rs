@@ -10,7 +10,9 @@ use model::{
     time::ClusterTime,
     traffic::{Counts, ServiceCounts, ServiceTraffic, Span, Traffic},
 };
+use model::{message, request::Waiting};
 
+use super::outliers::FEW;
 use crate::{raft::Raft, routing::Routing};
 
 /// Services that are counted: with a full day of each that is 80 MB. Further ones have no curves.
@@ -25,6 +27,9 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 /// Nodes tell of the last moments within this.
 const LATE: u64 = FINE;
+
+/// How far back requests are looked at to tell whether most of them fail.
+const RECENT: u64 = 3 * FINE;
 
 /// By when a step began.
 type Steps = BTreeMap<u64, Counts>;
@@ -87,6 +92,26 @@ fn drawn(service: String, steps: &Steps, step: u64, (from, until): (u64, u64)) -
 }
 
 impl Routing {
+    /// The services of which more than half of the recent requests have failed.
+    pub(super) fn mostly_failing(&self, raft: &Raft) -> Vec<Waiting> {
+        let from = raft.cluster_time().0.saturating_sub(RECENT);
+        let fails = |counts: &Counts| u64::from(counts.errors) * 2 > u64::from(counts.requests());
+        let waiting = |(id, curve): (&ServiceId, &Curve)| {
+            let mut sum = Counts::default();
+            curve.hour.range(from..).for_each(|(_, counts)| sum.add(counts));
+            let (errors, requests) = (u64::from(sum.errors), u64::from(sum.requests()));
+            let service = raft.store().service(*id).filter(|_| errors >= FEW && fails(&sum))?;
+            // Without a replica, the service has a problem that says more.
+            let mut replicas = raft.store().replicas_of_service(*id);
+            replicas.find(|task| task.is_active() && task.observed.is_healthy())?;
+            let failing = curve.hour.iter().rev().take_while(|(at, counts)| **at >= from || fails(counts));
+            let since = ClusterTime(*failing.last()?.0);
+            let why = message!(MostRequestsFail { errors, requests, seconds: RECENT / 1_000_000 });
+            Some(Waiting::new(control::subject(service), why, since))
+        };
+        self.lead.iter().flat_map(|lead| &lead.traffic.services).filter_map(waiting).collect()
+    }
+
     pub(crate) fn on_counted(&mut self, raft: &Raft, span: Duration, services: Vec<ServiceCounts>) {
         let now = raft.cluster_time().0;
         // Counts of 32 bits are multiplied by it.

@@ -46,7 +46,7 @@ impl Routing {
         self.lead.as_ref().map_or(0, |lead| lead.outliers.all_failed(task.id, raft.cluster_time()))
     }
 
-    /// Services whose replicas are all healthy, and answer no request.
+    /// Services with healthy replicas that answer no request, or most with an error.
     pub(crate) fn unanswered_waiting(&self, raft: &Raft) -> Vec<Waiting> {
         let store = raft.store();
         let failing = self.lead.iter().flat_map(|lead| lead.outliers.failing());
@@ -58,7 +58,12 @@ impl Routing {
             let why = self.never_answered(raft, service, FEW).filter(|_| is_useless)?;
             Some(Waiting::new(control::subject(service), why, service.updated))
         };
-        services.into_iter().filter_map(|id| waiting(store.service(id)?)).collect()
+        let mut all: Vec<Waiting> =
+            services.into_iter().filter_map(|id| waiting(store.service(id)?)).collect();
+        let mut others = self.mostly_failing(raft);
+        others.retain(|other| all.iter().all(|known| known.object != other.object));
+        all.append(&mut others);
+        all
     }
 
     pub(crate) fn endpoints(&self, store: &Store, service: &Service) -> EndpointsView {

@@ -197,3 +197,38 @@ fn requests_that_all_failed_are_told_only_while_they_are_recent() {
     };
     assert_eq!([is_told_after(12, 100), is_told_after(12, 100), is_told_after(13, 1)], [true, false, true]);
 }
+
+#[test]
+fn a_service_most_of_whose_requests_fail_is_reported_until_they_succeed() {
+    let mut world = World::new(5);
+    let node = world.join_node();
+    let web = world.create("web", 1);
+    let mut is_reported_after = |refused, errors| {
+        for _ in 0..4 {
+            let services =
+                vec![ServiceCounts { service: web, counts: Counts { refused, errors, ..Counts::default() } }];
+            world.say(node, AgentMessage::Counted { span: Duration::from_secs(10), services });
+            world.run_for(Duration::from_secs(10));
+        }
+        let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
+        status.waiting.iter().any(|waiting| waiting.why.is(model::status::ReasonCode::MostRequestsFail))
+    };
+    assert!(!is_reported_after(1, 1), "too few to judge by");
+    assert!(is_reported_after(100, 99));
+    assert!(!is_reported_after(100, 5));
+}
+
+#[test]
+fn the_log_names_a_node_that_is_down_and_the_replica_that_is_replaced() {
+    let mut world = World::new(6);
+    let lost = world.join_node();
+    world.create("web", 1);
+    world.run_for(Duration::from_secs(10));
+    world.join_node();
+    world.away.insert(lost);
+    world.hang_up(lost);
+    world.run_for(Duration::from_secs(40));
+    for line in [" is down: ", "replica web.1 "] {
+        assert!(world.notices.iter().any(|notice| notice.contains(line)), "{:?}", world.notices);
+    }
+}

@@ -35,6 +35,8 @@ macro_rules! traffic { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
         "{kind} {name} would have it there (mode=host), and it answers for service {service} on every \
          server node";
     InState { state: String } => "it is {state}";
+    MostRequestsFail { errors: u64, requests: u64, seconds: u64 } =>
+        "{errors} of {requests} requests in the last {seconds} s got a status of 500 or more";
     NameShared { other: String, name: String, network: String, found: String } =>
         "traffic: service {other} is called \"{name}\" in network {network} too; it means {found}";
     NameSharedAcrossStacks { other: String, name: String, network: String, found: String } =>
