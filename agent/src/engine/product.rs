@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bollard::models::SystemVersion;
+use bollard::models::{SystemInfo, SystemVersion};
 
 use super::Engine;
 
@@ -15,9 +15,12 @@ impl Engine {
     /// # Errors
     /// It cannot; in words.
     pub async fn supported(&self) -> Result<(), String> {
-        let asked = tokio::time::timeout(PATIENCE, async { self.renegotiate().await?.version().await });
-        match asked.await {
-            Ok(Ok(version)) => judge(&version),
+        let asking = async {
+            let client = self.renegotiate().await?;
+            tokio::try_join!(client.version(), client.info())
+        };
+        match tokio::time::timeout(PATIENCE, asking).await {
+            Ok(Ok((version, info))) => judge(&version).and_then(|()| judge_network(&info)),
             Ok(Err(_)) | Err(_) => Ok(()),
         }
     }
@@ -36,11 +39,39 @@ pub(super) fn judge(version: &SystemVersion) -> Result<(), String> {
     }
 }
 
+/// These engines run containers in a network that the node cannot reach. Replicas would be healthy,
+/// and their ports dead.
+pub(super) fn judge_network(info: &SystemInfo) -> Result<(), String> {
+    let is_rootless = info.security_options.iter().flatten().any(|option| option == "name=rootless");
+    let is_desktop = info.operating_system.as_deref().is_some_and(|name| name.starts_with("Docker Desktop"));
+    let product = match (is_rootless, is_desktop) {
+        (true, _) => "rootless Docker",
+        (_, true) => "Docker Desktop",
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "the engine is {product}, whose containers this machine cannot reach: use a Docker Engine that runs as \
+         root on this machine, and name its socket as `engine` in agent.toml"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use bollard::models::SystemVersionComponents;
 
     use super::*;
+
+    #[test]
+    fn engines_whose_containers_are_out_of_reach_are_refused() {
+        let info = |system: &str, option: &str| SystemInfo {
+            operating_system: Some(system.to_owned()),
+            security_options: Some(vec![option.to_owned()]),
+            ..SystemInfo::default()
+        };
+        assert_eq!(judge_network(&info("Debian GNU/Linux 13", "name=userns")), Ok(()));
+        assert!(judge_network(&info("Debian GNU/Linux 13", "name=rootless")).is_err());
+        assert!(judge_network(&info("Docker Desktop", "name=cgroupns")).is_err());
+    }
 
     #[test]
     fn podman_is_refused_by_its_name_and_docker_is_not() {

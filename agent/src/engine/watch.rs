@@ -185,6 +185,8 @@ impl Engine {
         product::judge(&version)
             .map_err(|message| EngineError { kind: EngineErrorKind::Unavailable, message })?;
         let info = client.info().await.map_err(using)?;
+        product::judge_network(&info)
+            .map_err(|message| EngineError { kind: EngineErrorKind::Unavailable, message })?;
         let listed = client.list_volumes(None::<ListVolumesOptions>).await.map_err(using)?;
         let facts = EngineFacts { volumes: named(listed.volumes), ..facts(&client, &info) };
         self.0.cpu_millis.store(facts.cpu_millis, Ordering::Relaxed);

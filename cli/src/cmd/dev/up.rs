@@ -196,7 +196,7 @@ async fn join(
     std::fs::write(joined_mark(home), "").map_err(|error| Failure::file("write", &joined_mark(home), &error))
 }
 
-/// The agent knows the usual place of the engine; another one, as rootless Docker has, it must be told.
+/// The agent knows the usual place of the engine; another one it must be told.
 fn configure_agent(dir: &Path, settings: &str) -> Result<(), Failure> {
     let file = dir.join("agent.toml");
     let text = format!("# made by orchctl dev up\n{settings}");
