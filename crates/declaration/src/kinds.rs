@@ -98,6 +98,11 @@ impl Kind {
         !self.is_posted() && !matches!(self.is, Is::Task | Is::Manager | Is::Joiner)
     }
 
+    /// Whether `DELETE` takes `dry-run`.
+    pub fn has_dry_run(&self) -> bool {
+        matches!(self.is, Is::Object(_) | Is::Service | Is::Node)
+    }
+
     /// Whether `DELETE` removes one.
     pub fn can_be_deleted(&self) -> bool {
         !matches!(self.is, Is::Task | Is::Joiner)

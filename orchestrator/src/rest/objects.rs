@@ -314,7 +314,7 @@ pub async fn delete(
     if options.force && kind.is != Is::Node {
         return Err(invalid("force is a parameter for nodes"));
     }
-    if options.dry_run && !kind.is_declared() {
+    if options.dry_run && !kind.has_dry_run() {
         return Err(invalid(format!("{path} have no dry-run")));
     }
     let question = kind.delete(&name, options.force)?;
@@ -323,7 +323,10 @@ pub async fn delete(
         kind.check(&headers, &name, before.as_ref())?;
         if options.dry_run {
             let before = before.ok_or_else(|| missing(&path, &name))?;
-            let present = kind.shown(&kind.present(&caller, &before).await?);
+            let present = match kind.is_declared() {
+                true => kind.shown(&kind.present(&caller, &before).await?),
+                false => before["spec"].clone(),
+            };
             return foretell(&caller, Some(question), (Some(present), None)).await;
         }
     }

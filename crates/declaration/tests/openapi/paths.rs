@@ -313,7 +313,7 @@ pub fn all(schemas: &mut Schemas) -> Map<String, Value> {
     schemas.add("Change", change);
     cluster(schemas, &mut paths);
     for (row, kind) in kinds(schemas) {
-        of_kind(schemas, &kind, row.can_be_deleted(), &mut paths);
+        of_kind(schemas, &kind, row, &mut paths);
     }
     services(schemas, &mut paths);
     some_kinds(&mut paths);
@@ -515,7 +515,12 @@ fn cluster(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
     paths.insert("/v1/docs".into(), get(page.0));
 }
 
-fn of_kind(schemas: &mut Schemas, kind: &Kind, can_be_deleted: bool, paths: &mut Map<String, Value>) {
+fn of_kind(
+    schemas: &mut Schemas,
+    kind: &Kind,
+    row: declaration::kinds::Kind,
+    paths: &mut Map<String, Value>,
+) {
     let Kind { path, name, in_list, alone, declared, .. } = kind;
     let (one, id, plural) = (kind.one(), camel(&kind.noun()), path.replace('-', " "));
     // With `spec` only the declaration is shown.
@@ -567,11 +572,11 @@ fn of_kind(schemas: &mut Schemas, kind: &Kind, can_be_deleted: bool, paths: &mut
         }],
         "get": read.refused(&["404"]),
     });
+    let change = json!({ "$ref": "#/components/schemas/Change" });
+    let dry = |call: Call| {
+        call.query("dry-run", json!({ "type": "boolean" }), "Say what it would do, and do nothing.")
+    };
     if let Some((declared, example)) = declared {
-        let change = json!({ "$ref": "#/components/schemas/Change" });
-        let dry = |call: Call| {
-            call.query("dry-run", json!({ "type": "boolean" }), "Say what it would do, and do nothing.")
-        };
         let put = dry(Call::new(path, &format!("declare{id}"), format!("Declare {one}")))
             .headers(&["If-Match", "If-None-Match"])
             .body(declared.clone(), example.clone(), true)
@@ -610,8 +615,11 @@ fn of_kind(schemas: &mut Schemas, kind: &Kind, can_be_deleted: bool, paths: &mut
             _ => delete.answer("204", "It is gone.", None),
         };
         calls["delete"] = delete.refused(CHANGES);
-    } else if can_be_deleted {
-        let delete = Call::new(path, &format!("delete{id}"), format!("Delete {one}"));
+    } else if row.can_be_deleted() {
+        let mut delete = Call::new(path, &format!("delete{id}"), format!("Delete {one}"));
+        if row.has_dry_run() {
+            delete = dry(delete).answer("200", "What would change.", Some(change));
+        }
         calls["delete"] = delete.answer("204", "It is gone.", None).refused(CHANGES);
     }
     paths.insert(format!("/v1/{path}/{{name}}"), calls);
