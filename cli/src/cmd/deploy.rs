@@ -155,7 +155,9 @@ async fn stay(
     match present(service, image) {
         Present::Already | Present::Other => {
             let (view, index) = wait::view(client, service.id.to_string()).await?;
-            if flags.detach || view.conditions.is_ready() {
+            // A service is also ready when its rollout has skipped replicas on paused or lost nodes.
+            let has_all_moved = view.wanted.is_none_or(|all| wait::converge::moved(&view).1 >= all as usize);
+            if flags.detach || (view.conditions.is_ready() && has_all_moved) {
                 wait::converge::unpinned(&view).into_iter().for_each(output::warn);
                 warn_of_skipped(&view);
                 return Ok(finished(session, flags, service, "already"));
