@@ -206,7 +206,8 @@ impl World {
         }
         let store = store.clone();
         let at = self.now();
-        self.trace.mark(at, 60 + manager as u64, store.hash());
+        // Not the state's hash, which covers the words of messages.
+        self.trace.mark(at, 60 + manager as u64, store.applied());
         self.check_same_audit(manager, &store);
         self.check_same_state(manager, &store);
         self.check_nodes_watched(manager);
