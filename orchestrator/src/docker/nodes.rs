@@ -288,7 +288,7 @@ impl Machine {
                     NodeState::Ready => "ready",
                     NodeState::Down => "down",
                 },
-                "Message": node.message,
+                "Message": node.message.as_str(),
                 "Addr": self.address(),
             },
         })

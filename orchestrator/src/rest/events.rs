@@ -54,6 +54,6 @@ fn told(answer: Result<Reply, ApiError>) -> Vec<Event> {
             vec![named("resync", json!({ "at": at })).id(at.to_string())]
         }
         Ok(_) => Vec::new(),
-        Err(error) => vec![named("problem", json!({ "code": error.code, "detail": error.message }))],
+        Err(error) => vec![named("problem", json!({ "code": error.code, "detail": error.message.as_str() }))],
     }
 }
