@@ -205,7 +205,16 @@ impl World {
             let former = store.cluster().and_then(|cluster| cluster.former_home(&service.spec.name));
             let mut homes = ran.chain(former.map(|home| home.node));
             let free = free && homes.all(|home| store.node(home).is_some_and(takes));
-            let stuck = free && sound && !self.waits_for_an_operator(store) && store.nodes().any(takes);
+            // So does one whose volumes other services have made on different nodes: nobody can tell that they are empty.
+            let exists = |name: &&str| store.nodes().any(|node| node.facts.volumes.contains(*name));
+            let has_all = |node: &model::node::Node| {
+                template.container.volumes().filter(exists).all(|name| node.facts.volumes.contains(name))
+            };
+            let stuck = free
+                && sound
+                && store.nodes().any(has_all)
+                && !self.waits_for_an_operator(store)
+                && store.nodes().any(takes);
             let what = || {
                 let (time, pending, inherited) = (store.time(), &task.pending, &task.inherited);
                 format!(
