@@ -9,6 +9,9 @@ const HEAD: &str = "\
 
 Errors, conditions, exits and waits have a `reason` for programs, with its fields in `metadata`. Names
 and fields are stable. Messages may change in any release, so do not match them. This page is generated.
+
+A message may have a `cause` and `notes`, which are messages with reasons of their own. A field of
+`metadata` is text, a number, a list, or such a message.
 ";
 
 #[test]

@@ -75,7 +75,9 @@ const DURATIONS: [&str; 4] = ["ttl", "life", "patience.server", "patience.workst
 pub fn read<T: Serialize + DeserializeOwned>(mut tree: Value) -> Result<T, Vec<Problem>> {
     let mut problems = Problems::default();
     read_units(&mut tree, |path| DURATIONS.contains(&path).then_some(Unit::Duration), &mut problems);
-    let input = T::deserialize(&tree).map_err(|error| vec![Problem::invalid("", error)])?;
+    let input: T = serde_path_to_error::deserialize(&tree).map_err(|error| {
+        vec![Problem::invalid(error.path().to_string().trim_start_matches('.'), error.inner())]
+    })?;
     let kept = serde_json::to_value(&input).expect("an input is plain data");
     // Required fields must stay in place while another one is tried.
     let read_with = |part: Value| {
@@ -397,6 +399,7 @@ mod tests {
             paths(read::<CreateToken>(json!({ "node": { "label": {} } })).unwrap_err()),
             ["node.label"]
         );
+        assert_eq!(paths(read::<CreateToken>(json!({ "uses": -1 })).unwrap_err()), ["uses"]);
         let method = |field: &str| {
             read::<SetLoginMethod>(
                 json!({ "name": "a", "rules": [], "provider": { "ldap": { field: null } } }),

@@ -7,7 +7,8 @@ use declaration::kinds::Is;
 use model::{
     id::Generation,
     message,
-    request::{ApiError, ErrorCode, NodeView, Request as Question, Response, TaskFilter},
+    request::{ApiError, ErrorCode, NodeView, Request as Question, Response, TaskFilter, TaskRow},
+    service::Slot,
 };
 use serde_json::{Value, json};
 
@@ -143,7 +144,25 @@ impl Kind {
         match &mut answer {
             // `apply` asks for each of hundreds, so the others are not turned into JSON each time.
             Response::Services(rows) => rows.retain(|row| row.service.spec.name == name),
-            Response::Tasks(rows) => rows.retain(|row| row.task.id.to_string() == name),
+            // `web.1` means the slot's newest task that is wanted.
+            Response::Tasks(rows) => {
+                let is_named = |row: &TaskRow| {
+                    let slot = if let Slot::Node(_) = row.task.slot {
+                        row.node.clone()
+                    } else {
+                        row.task.slot.to_string()
+                    };
+                    row.task.id.to_string() == name
+                        || (row.task.is_active() && format!("{}.{slot}", row.service) == name)
+                };
+                let found = rows.drain(..).filter(is_named).max_by_key(|row| row.task.created);
+                rows.extend(found);
+                return Ok(self.items(answer)?.pop());
+            }
+            Response::Members(all) => {
+                all.retain(|it| it.member.id.to_string() == name || it.member.name == name);
+                return Ok(self.items(answer)?.pop());
+            }
             // Of a machine that has joined again, the newer node counts; the other has only its id.
             Response::Nodes(views) => {
                 let has_id = |view: &NodeView| view.node.id.to_string() == name;

@@ -317,7 +317,11 @@ pub async fn delete(
     if options.dry_run && !kind.has_dry_run() {
         return Err(invalid(format!("{path} have no dry-run")));
     }
-    let question = kind.delete(&name, options.force)?;
+    let id = match kind.is {
+        Is::Manager => kind.find(&caller, &name).await?.map(|manager| kind.name(&manager)),
+        _ => None,
+    };
+    let question = kind.delete(id.as_ref().unwrap_or(&name), options.force)?;
     if options.dry_run || expected(&headers)?.is_some() {
         let before = kind.find(&caller, &name).await?;
         kind.check(&headers, &name, before.as_ref())?;

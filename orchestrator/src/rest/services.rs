@@ -3,7 +3,7 @@
 use ::http::{HeaderMap, StatusCode};
 use axum::{body::Body, response::IntoResponse};
 use model::{
-    id::Generation,
+    id::{Generation, ServiceId},
     message,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceView},
     service::{Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion, release::ReleaseNote},
@@ -83,7 +83,17 @@ pub async fn read(caller: Caller, Path(name): Path<String>, Params(view): Params
         let view = find(&caller, &name).await?.ok_or_else(|| missing("services", &name))?;
         return tagged(Some(declared_at(&view.service).0), declaration(&view.service.spec));
     }
-    shown(&caller, &name).await
+    // A whole id stands for the name.
+    let by_id = match name.parse::<ServiceId>() {
+        Ok(id) => caller
+            .read_state(Question::GetService(name.clone()))
+            .await
+            .and_then(ServiceView::try_from)
+            .ok()
+            .filter(|view| view.service.id == id),
+        Err(_) => None,
+    };
+    shown(&caller, by_id.as_ref().map_or(&name, |view| &view.service.spec.name)).await
 }
 
 /// `GET /v1/services/{name}/releases/{number}`: a release with its declaration, and that of the one before.

@@ -36,6 +36,7 @@ fn tokens_are_created_listed_and_revoked() {
     let token = listed["items"].as_array().expect("a list").iter().find(|token| token["uses_left"] == 5);
     let id = token.expect("the new token")["id"].as_str().expect("an id");
     assert!(ctl.ok(&["get", "tokens"]).expect("a table").contains(id));
+    assert_eq!(ctl.json(&["get", "token", id]).expect("the token")["uses_left"], 5);
     assert_eq!(send(&site, Method::DELETE, &format!("/tokens/{id}"), &Value::Null).0, 204);
     assert_eq!(send(&site, Method::GET, &format!("/tokens/{id}"), &Value::Null).0, 404);
     let (status, wrong) = send(&site, Method::POST, "/tokens", &json!({ "use": 5 }));
@@ -150,6 +151,16 @@ fn conditions_are_the_same_for_http_and_orchctl_wait() {
     for kind in ["nodes", "tasks", "managers"] {
         assert_eq!(site.get(&format!("/{kind}"))["items"][0]["conditions"][0]["status"], "True", "{kind}");
     }
+
+    let id = site.get("/services/app")["service"]["id"].as_str().expect("an id").to_owned();
+    for object in ["task/app.1", "manager/m1", &format!("service/{id}")] {
+        assert_eq!(
+            ctl.say(&["wait", object, "--for", "delete", "--timeout", "1s"]).code,
+            7,
+            "{object} exists"
+        );
+    }
+    assert_eq!(ctl.say(&["wait", "service", "", "--for", "delete"]).code, 2);
 
     let nowhere = ["--constraint", "node.labels.zone==none"];
     ctl.ok(&[&["service", "create", "--detach", "--name", "stuck"][..], &nowhere, &[MIMIC_1]].concat())

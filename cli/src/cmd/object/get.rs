@@ -30,15 +30,17 @@ pub async fn get(session: &Session, get: Get) -> Result<Code, Failure> {
         return tables(session, &client, &targets, &get).await;
     };
     let selector = get.selector.as_deref();
+    if let Some((kind, _)) = targets.iter().find(|(kind, _)| !kind.declared) {
+        if output != OutputArg::Json {
+            let message =
+                format!("{} are not declared, so they are shown as a table or with --json", kind.path);
+            return Err(Failure::invalid(message));
+        }
+        return print_objects(&client, &targets, selector).await;
+    }
     let mut documents = Vec::new();
     for (kind, name) in &targets {
         match name {
-            None if !kind.declared => {
-                let (all, list) = (&kind.path, list_command(kind).join(" "));
-                let message =
-                    format!("{all} are not declared, so this shows only their table: orchctl {list} --json");
-                return Err(Failure::invalid(message));
-            }
             None => documents.extend(kind.declarations(&client, selector).await?),
             Some(name) => {
                 let tree = client.rest(Method::GET, &kind.at(name, "?spec=true"), None).await?.1;
@@ -70,6 +72,26 @@ pub async fn get(session: &Session, get: Get) -> Result<Code, Failure> {
     Ok(Code::DONE)
 }
 
+/// Prints objects that have no declaration as the HTTP API shows them.
+async fn print_objects(
+    client: &Client,
+    targets: &[(&Kind, Option<String>)],
+    selector: Option<&str>,
+) -> Result<Code, Failure> {
+    let mut items = Vec::new();
+    for (kind, name) in targets {
+        match name {
+            Some(name) => items.push(client.rest(Method::GET, &kind.at(name, ""), None).await?.1),
+            None => items.extend(kind.list(client, false, selector).await?),
+        }
+    }
+    match (targets, &items[..]) {
+        ([(_, Some(_))], [only]) => json::print(only),
+        _ => json::print(&json!({ "items": items })),
+    }
+    Ok(Code::DONE)
+}
+
 fn list_kinds(session: &Session, kinds: &[Kind]) -> Result<Code, Failure> {
     let trees: Vec<_> = kinds
         .iter()
@@ -92,7 +114,11 @@ fn list_kinds(session: &Session, kinds: &[Kind]) -> Result<Code, Failure> {
 }
 
 fn list_command(kind: &Kind) -> Vec<&str> {
-    if kind.kind == "task" { vec!["ps"] } else { vec![&kind.kind, "ls"] }
+    match kind.kind.as_str() {
+        "task" => vec!["ps"],
+        "joiner" => vec!["manager", "pending"],
+        other => vec![other, "ls"],
+    }
 }
 
 /// Each kind has a list of its own, with what matters of it.

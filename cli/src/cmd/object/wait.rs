@@ -29,6 +29,8 @@ pub async fn wait(session: &Session, wait: Wait) -> Result<Code, Failure> {
     let mut objects = Vec::new();
     for (kind, name) in targets(&kinds, &wait.kind, &wait.names)? {
         let names = match name {
+            // An unset shell variable must not pass for an object that is gone.
+            Some(name) if name.is_empty() => return Err(Failure::invalid("the name is empty")),
             Some(name) => vec![name],
             None if kind.declared => {
                 kind.declarations(&client, None).await?.into_iter().map(|it| it.name).collect()

@@ -257,6 +257,7 @@ fn a_watch_with_an_end_tells_exactly_what_happened_up_to_it() {
     };
     assert_eq!(told(&mut world, until), upto);
     // One that ends in the future waits for it.
+    world.run_for(Duration::from_secs(1));
     let next = world.store(ONE).applied() + 1;
     let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: Some(next) });
     world.run_for(Duration::from_millis(50));
