@@ -23,6 +23,8 @@ use model::{
 use planted::Bug;
 use store::Store;
 
+use crate::reconcile::slot::node_of;
+use crate::room;
 use crate::{
     lease,
     lease::Held,
@@ -171,7 +173,9 @@ fn holds_data(store: &Store, service: &Service, hook: &Task) -> bool {
 
 /// The replicas that must stop so that a hook can start. They serve while the hook's image is pulled.
 pub(crate) fn in_way_of<'s>(store: &'s Store, service: &Service, hook: &Task) -> Vec<&'s Task> {
-    if hook.observed.container.is_empty() || !holds_data(store, service, hook) {
+    // A node that was paused since the hook was placed would not start the replica again.
+    let is_closed = node_of(store, hook).is_some_and(|node| room::takes_no_successor(store, node));
+    if hook.observed.container.is_empty() || is_closed || !holds_data(store, service, hook) {
         return Vec::new();
     }
     let replicas = store.replicas_of_service(service.id);
