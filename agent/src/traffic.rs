@@ -467,6 +467,7 @@ mod tests {
     fn a_new_replica_that_fails_is_told_with_all_of_its_service() {
         let route = |service, tasks: &[u64]| {
             let endpoint = |task: &u64| Endpoint {
+                is_unheard: false,
                 task: TaskId(*task),
                 node: NodeId(1),
                 addresses: Vec::new(),

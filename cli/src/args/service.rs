@@ -329,6 +329,10 @@ pub struct SpecFlags {
     /// in its anonymous volumes (default: false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub movable: Option<bool>,
+    /// How long a replica's node may be silent before the replica is replaced; auto (default): at once if two
+    /// replicas may run side by side, else 15s
+    #[arg(long, value_name = "DURATION")]
+    pub lost_after: Option<String>,
     /// What happens when the node is lost that has its volume. It needs --lease
     #[arg(long, value_enum, value_name = "WHAT")]
     pub failover: Option<FailoverArg>,

@@ -33,6 +33,12 @@ pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems)
     container(flags, &mut spec.template.container, problems);
     failover(flags, &mut spec.failover, problems);
     set(&mut spec.movable, flags.movable);
+    Reader(problems).field(
+        "--lost-after",
+        flags.lost_after.as_deref(),
+        duration_or_auto,
+        &mut spec.lost_after,
+    );
     restart(flags, &mut spec.template.restart, problems);
     update(flags, &mut spec.update, problems);
     health(flags, &mut spec.template.container, problems);
@@ -139,6 +145,10 @@ fn restart(flags: &SpecFlags, policy: &mut RestartPolicy, problems: &mut Problem
     read.duration("--restart-stable-after", flags.restart_stable_after.as_deref(), &mut policy.stable_after);
 }
 
+fn duration_or_auto(text: &str) -> Result<Option<std::time::Duration>, String> {
+    if text == "auto" { Ok(None) } else { value::duration(text).map(Some) }
+}
+
 fn update(flags: &SpecFlags, policy: &mut UpdatePolicy, problems: &mut Problems) {
     let mut read = Reader(problems);
     set(&mut policy.parallelism, flags.update_parallelism);
@@ -146,8 +156,8 @@ fn update(flags: &SpecFlags, policy: &mut UpdatePolicy, problems: &mut Problems)
     set(&mut policy.failure_action, flags.update_failure_action.map(Into::into));
     read.duration("--update-delay", flags.update_delay.as_deref(), &mut policy.delay);
     read.duration("--update-monitor", flags.update_monitor.as_deref(), &mut policy.monitor);
-    let standby = |text: &str| if text == "auto" { Ok(None) } else { value::duration(text).map(Some) };
-    read.field("--update-standby", flags.update_standby.as_deref(), standby, &mut policy.standby);
+
+    read.field("--update-standby", flags.update_standby.as_deref(), duration_or_auto, &mut policy.standby);
     let deadline = flags.update_progress_deadline.as_deref();
     read.duration("--update-progress-deadline", deadline, &mut policy.progress_deadline);
     read.field(

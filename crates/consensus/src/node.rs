@@ -41,8 +41,9 @@ const HESITATION: u32 = 3;
 /// Elections in short succession that change no timeout: a leader died, and a vote was split.
 const CALM_ELECTIONS: u32 = 2;
 /// Timeouts double with each election beyond those, this often at most.
-const MAX_DOUBLINGS: u32 = 3;
-/// Shortest election timeouts after which one election less counts, if nobody was silent for long.
+const MAX_DOUBLINGS: u32 = 4;
+/// Election timeouts after which one election less counts, if nobody was silent for long. They are the
+/// lengthened ones: a starved machine has calm seconds too, and the elections would begin again.
 const ELECTION_FORGOTTEN: u32 = 20;
 /// Ticks between the campaigns of two followers that have lost the connection to their leader.
 const TURN: u32 = 2;
@@ -82,7 +83,7 @@ impl Unrest {
             // A member that starts or was away learns of many terms at once.
             self.elections = (self.elections + 1).min(CALM_ELECTIONS + MAX_DOUBLINGS);
             self.term = term;
-        } else if self.ticks < election_ticks * ELECTION_FORGOTTEN {
+        } else if self.ticks < election_ticks * ELECTION_FORGOTTEN * patience(self.elections) {
             return;
         } else {
             let fewer = self.elections.saturating_sub(1);
@@ -625,5 +626,24 @@ fn library_config(id: MemberId, settings: &RaftSettings, applied: u64) -> raft::
         max_uncommitted_size: MAX_UNCOMMITTED,
         max_committed_size_per_ready: MAX_COMMITTED,
         ..raft::Config::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_timeouts_outlast_a_calm_moment_and_end_with_a_long_calm() {
+        let mut unrest = Unrest::default();
+        (1..=10).for_each(|term| unrest.tick(term, 15));
+        let mut calm = |ticks| {
+            for _ in 0..ticks {
+                unrest.tick(10, 15);
+                unrest.silence = 0;
+            }
+            patience(unrest.elections)
+        };
+        assert_eq!([calm(3_000), calm(9_000)], [16, 1]);
     }
 }

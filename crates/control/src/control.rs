@@ -211,6 +211,7 @@ impl Control {
             missing_needs: Default::default(),
             stuck: Default::default(),
             longest_ready: Default::default(),
+            down_servers: Default::default(),
             failed,
             claims: None,
             holds_claims: false,

@@ -21,6 +21,7 @@ use model::{
 use rustc_hash::FxHashMap;
 use store::Store;
 
+use crate::reconcile::lost::DownServers;
 use crate::{
     claims,
     claims::Claims,
@@ -153,6 +154,8 @@ pub(crate) struct Pass<'a> {
     /// Of the nodes that take a service, since when the first is ready and when it joined: each
     /// lost replica asks. `None` also when that is so long ago that no other node is waited for.
     pub(crate) longest_ready: FxHashMap<ServiceId, Option<(ClusterTime, ClusterTime)>>,
+    /// Found when the first lost replica asks.
+    pub(crate) down_servers: OnceCell<DownServers>,
     pub(crate) failed: stack::Failed<'a>,
     /// The room that jobs leave to replicas, once a job has asked.
     pub(crate) claims: Option<Arc<Claims>>,

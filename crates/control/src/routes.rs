@@ -1,6 +1,7 @@
 //! Who takes traffic: what every node is told about reaching a service, derived from the state alone.
 //!
-//! A task takes new connections and requests while it is wanted, runs, is healthy, and its node is not known to be down. The
+//! A task takes new connections and requests while it is wanted, runs, is healthy, and its node is not known to be down.
+//! If that leaves none, the replicas of servers that are down stay: only their agents may be silent. The
 //! moment the managers decide to stop it, it is out of every table; its own agent lets what is under way end first.
 
 use std::{
@@ -43,9 +44,14 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         return None;
     }
     let mut targets = BTreeMap::new();
-    let mut endpoints: Vec<Endpoint> = store
-        .replicas_of_service(service.id)
-        .filter(|task| out_of_rotation(store, task).is_none())
+    let replicas = || store.replicas_of_service(service.id);
+    let mut tasks: Vec<&Task> = replicas().filter(|task| out_of_rotation(store, task).is_none()).collect();
+    let is_unheard = tasks.is_empty();
+    if is_unheard && !failover::is_filling(store, service) {
+        tasks.extend(replicas().filter(|task| may_still_serve(store, task)));
+    }
+    let mut endpoints: Vec<Endpoint> = tasks
+        .into_iter()
         .filter_map(|task| {
             Some(Endpoint {
                 task: task.id,
@@ -56,6 +62,7 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
                     former => former.clone(),
                 },
                 hostname: hostname(store, service, task).unwrap_or_default(),
+                is_unheard,
             })
         })
         .collect();
@@ -80,6 +87,12 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         ports: service.spec.ports.iter().map(|port| with_version(store, port)).collect(),
         endpoints,
     })
+}
+
+/// Whether a task was healthy when its server went down. A workstation that is down is switched off.
+fn may_still_serve(store: &Store, task: &Task) -> bool {
+    let is_down = |node: &Node| (node.spec.class, node.state) == (NodeClass::Server, NodeState::Down);
+    task.is_active() && task.observed.is_healthy() && node_of(store, task).is_some_and(is_down)
 }
 
 /// Those that a task's node has reported, as far as they are in its own part of their network:

@@ -15,6 +15,7 @@ use model::{
 use planted::Bug;
 use store::Store;
 
+use crate::reconcile::lost;
 use crate::{
     enforce, order,
     pass::{Key, Pass},
@@ -106,10 +107,11 @@ fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &
     let is_unconfirmed = node_of(pass.store, old).is_some_and(|node| {
         let is_just_back =
             node.since >= new.created && pass.now < confirmed(service, tasks, node, (old, new));
-        node.state == NodeState::Down || !node.facts.engine_ok || is_just_back
+        node.state == NodeState::Down
+            || ((!node.facts.engine_ok || is_just_back) && lost::may_overlap(pass.store, service, old))
     });
     is_unconfirmed
-        && pass.store.starts_first(service)
+        && lost::may_return(service, old)
         && !is_on_lost_node(pass.store, new)
         && (old.template == new.template || [old, new].iter().all(|task| pass.store.is_current(task)))
         && [old, new].iter().all(|task| !wants_to_move(pass, service, task))

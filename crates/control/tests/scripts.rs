@@ -503,6 +503,12 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             show(world, &decisions, output);
         }
         ["tasks"] => tasks(world, false, output),
+        ["endpoints", name] => {
+            let route = control::routes::service_route(&world.store, world.service(service(world, name)));
+            let tasks =
+                route.expect(at).endpoints.into_iter().map(|endpoint| format!("t{}", endpoint.task.0));
+            writeln!(output, "  [{}]", tasks.collect::<Vec<_>>().join(", ")).expect("text");
+        }
         ["tasks", "all"] => tasks(world, true, output),
         ["ports", name] => {
             let ports = world.service(service(world, name)).spec.ports.iter().map(|port| port.published);
@@ -545,6 +551,7 @@ fn slot_data(world: &World, task: TaskId) -> model::service::storage::SlotData {
 fn plain(name: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     spec.update.monitor = Duration::ZERO;
+    spec.lost_after = Some(Duration::ZERO);
     spec.update.order = UpdateOrder::StopFirst;
     spec.update.standby = Some(spec.update.standby_time());
     spec.template.container.image = "app:1".into();
@@ -616,6 +623,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "replicas" => spec.mode = Mode::Replicated(value.parse().expect(at)),
         "connections" => spec.connections = value.parse().expect(at),
         "movable" => spec.movable = true,
+        "lost-after" => spec.lost_after = (value != "auto").then(|| duration(value, at)),
         "global" => spec.mode = Mode::Global,
         // Of the release, not of the declaration.
         "skips" => {}

@@ -136,6 +136,7 @@ fn tree_of(spec: &ServiceSpec) -> Value {
         fields.entry("aliases").or_insert_with(|| json!({}));
         fields.entry("failover").or_insert(Value::Null);
         fields.entry("movable").or_insert(false.into());
+        fields.entry("lost_after").or_insert(Value::Null);
         fields.entry("external_volumes").or_insert_with(|| Value::Array(Vec::new()));
     }
     if let Value::Object(container) = &mut tree["template"]["container"] {

@@ -60,6 +60,8 @@ pub struct Table {
     /// This node's [`unready`](LocalTask::unready) tasks of such services. Other nodes do not know
     /// of it, and send requests over the connections that they keep.
     pub unready_http: BTreeSet<TaskId>,
+    /// Nodes that are down, whose replicas are tried because no others take traffic.
+    pub unheard: BTreeSet<NodeId>,
     /// What authorities that issue certificates look for, by token.
     challenges: BTreeMap<String, String>,
     by_id: BTreeMap<ServiceId, Arc<Service>>,
@@ -378,6 +380,7 @@ impl Table {
         let service = Arc::new(Service::new(route, seals));
         self.by_id.insert(service.id, service.clone());
         self.endpoints.extend(route.endpoints.iter().map(|endpoint| endpoint.task));
+        self.unheard.extend(route.endpoints.iter().filter(|it| it.is_unheard).map(|endpoint| endpoint.node));
         if let Some(ramp) = route.ports.iter().filter_map(|port| Some(port.http.as_ref()?.slow_start)).max() {
             self.slow_starts.extend(route.endpoints.iter().map(|endpoint| (endpoint.task, ramp)));
         }

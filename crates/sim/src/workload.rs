@@ -382,6 +382,7 @@ impl Workload {
             aliases: Default::default(),
             failover: None,
             movable: false,
+            lost_after: None,
             external_volumes: Default::default(),
             needs: if self.tags.is_multiple_of(7) { vec![EXTERNAL.to_owned()] } else { Vec::new() },
             name: name.to_owned(),

@@ -86,6 +86,7 @@ impl Site {
 
 fn endpoint(task: u64, node: u64) -> Endpoint {
     Endpoint {
+        is_unheard: false,
         task: TaskId(task),
         node: NodeId(node),
         addresses: Vec::new(),

@@ -198,6 +198,7 @@ pub fn address_of(task: u64) -> Ipv4Addr {
 /// A service of one published port whose tasks all run on this node.
 pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
     let endpoint = |task: &u64| Endpoint {
+        is_unheard: false,
         task: TaskId(*task),
         node: NodeId(1),
         addresses: Vec::new(),

@@ -97,7 +97,7 @@ impl Peers {
         // Two that only dial out never reach each other.
         let can_meet = |peer: &&PeerRoute| peer.mesh.is_some() || !table.outbound;
         let mut peers: Vec<&PeerRoute> = table.peers.values().filter(can_meet).collect();
-        peers.retain(|peer| !self.is_reachable(peer.node));
+        peers.retain(|peer| !self.is_reachable(peer.node) && !table.unheard.contains(&peer.node));
         if !peers.is_empty() {
             let destinations = table.destinations();
             peers.retain(|peer| destinations.contains(&peer.node));

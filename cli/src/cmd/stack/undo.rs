@@ -256,6 +256,7 @@ fn with_later_changes(before: &ServiceSpec, sent: &ServiceSpec, now: &ServiceSpe
         aliases: pick(all.map(|it| &it.aliases)).clone(),
         failover: pick(all.map(|it| &it.failover)).clone(),
         movable: pick(all.map(|it| it.movable)),
+        lost_after: pick(all.map(|it| it.lost_after)),
         ..before.clone()
     }
 }

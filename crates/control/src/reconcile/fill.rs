@@ -169,6 +169,9 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         pass.stop(task, reason);
     } else if tasks.active.len() == 1 && !tasks.stopping.is_some_and(|old| has_engine(pass.store, old)) {
         // An engine that does not answer holds an old container for as long as it likes: nobody waits for it.
+        if let Some(at) = lost::waits_until(pass, service, task) {
+            return pass.wake(at, Key::Slot(service.id, task.slot));
+        }
         if is_lost && let Some(at) = others_return_by(pass, service, node).filter(|at| *at > pass.now) {
             // The node that is back may go again, and leave one that was never cut off.
             pass.wait(service.id, task.slot);

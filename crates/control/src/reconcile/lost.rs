@@ -1,18 +1,25 @@
-//! A healthy replica whose node fell silent is replaced at once, and stopped only when its
-//! replacement is healthy. A link that is cut for some seconds must not cost the minutes in which a
-//! JVM starts.
+//! Replaces the replicas of a node that has fallen silent, without turning a pause into an outage.
 //!
-//! If the node is back first, the replica takes requests again. Once the node's return is
+//! A replacement that [may run beside](may_overlap) the original starts at once; any other waits
+//! [for the node](replace_at). A healthy original is stopped only when its replacement is healthy, because a
+//! link that is cut for some seconds must not cost the minutes in which a JVM starts.
+//!
+//! If the node is back first, the original takes requests again. Once the node's return is
 //! [`confirmed`] the slot has two tasks like any other, and keeps the healthier one. Until then
-//! the others who decide about the slot see the replacement alone ([`SlotTasks::replaced`]).
+//! the others who decide about the slot see the replacement alone ([`SlotTasks::replaced`]). Two that may
+//! not run side by side get no such time: one of them is stopped as soon as the node is back.
 //!
-//! Only where two containers of a slot may live side by side, as in a start-first update.
-//!
-//! Such replicas are also replaced when their node has [lost its engine](has_lost_engine), and so
+//! Start-first replicas are also replaced when their node has [lost its engine](has_lost_engine), and so
 //! are tasks of jobs that have not begun. An engine's return needs no confirmation.
 
+use std::cell::OnceCell;
 use std::time::Duration;
 
+use model::id::NodeId;
+use model::node::NodeClass;
+use model::service::Mode;
+use model::service::UpdateOrder;
+use model::time::ClusterTime;
 use model::{
     message,
     node::{Node, NodeState},
@@ -22,8 +29,11 @@ use model::{
     },
     status::Message,
 };
+use store::Store;
 
 use super::slot::{SlotTasks, is_healthy, is_on_lost_node, may_begin_elsewhere, node_of};
+use crate::enforce;
+use crate::lease;
 use crate::{
     pass::{Key, Pass},
     slots::{confirmed, is_outdated, wants_to_move},
@@ -31,6 +41,77 @@ use crate::{
 
 /// Between two replacements of a task on a lost engine, when the first has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// The silence after which a replica is replaced that allows no second one. Swarm waits as long, which
+/// covers most pauses and live migrations of virtual machines.
+const EXCLUSIVE_LOST_AFTER: Duration = Duration::from_secs(15);
+/// Servers that go down within this time have probably lost one switch, and return together.
+const LOST_TOGETHER: Duration = Duration::from_secs(10);
+/// The delay of a node's replacements for each server that was lost just before it, and the limit of their sum.
+const PACE: Duration = Duration::from_secs(5);
+const MAX_PACE: Duration = Duration::from_secs(60);
+
+/// The servers that are down, in the order in which they went.
+pub(crate) struct DownServers(Vec<(ClusterTime, NodeId)>);
+
+impl DownServers {
+    /// Linear in the nodes.
+    pub(crate) fn new(store: &Store) -> Self {
+        let is_down = |node: &&Node| (node.spec.class, node.state) == (NodeClass::Server, NodeState::Down);
+        let mut down: Vec<_> = store.nodes().filter(is_down).map(|node| (node.since, node.id)).collect();
+        down.sort_unstable();
+        Self(down)
+    }
+
+    /// How long the replacements of a node wait for those of other nodes.
+    fn delay_of(&self, node: &Node) -> Duration {
+        let first = self.0.partition_point(|(since, _)| *since + LOST_TOGETHER < node.since);
+        let own = self.0.partition_point(|other| *other < (node.since, node.id));
+        PACE.saturating_mul(u32::try_from(own - first).unwrap_or(u32::MAX)).min(MAX_PACE)
+    }
+}
+
+/// When a replica on a node that is down may be replaced; `None` for any other task.
+pub(crate) fn replace_at(
+    store: &Store,
+    service: &Service,
+    task: &Task,
+    down: &OnceCell<DownServers>,
+) -> Option<ClusterTime> {
+    let node = node_of(store, task).filter(|node| node.state == NodeState::Down)?;
+    if service.spec.mode == Mode::Global || enforce::must_leave(store, service, task).is_some() {
+        return None;
+    }
+    // The node was silent for its heartbeat timeout before it went down.
+    let after_silence = |time: Duration| node.since + time.saturating_sub(store.patience(node.spec.class));
+    if let Some(declared) = service.spec.lost_after {
+        return Some(after_silence(declared));
+    }
+    // A lease has its own time.
+    let waits = !may_overlap(store, service, task) && !lease::has_one(service, task);
+    let due = after_silence(if waits { EXCLUSIVE_LOST_AFTER } else { Duration::ZERO });
+    let delay = down.get_or_init(|| DownServers::new(store)).delay_of(node);
+    let serves = || store.replicas_of_service(service.id).any(|it| it.is_active() && is_healthy(store, it));
+    Some(if !delay.is_zero() && serves() { due + delay } else { due })
+}
+
+/// Until when a replica waits for its node; `None` once that time is over.
+pub(crate) fn waits_until(pass: &Pass<'_>, service: &Service, task: &Task) -> Option<ClusterTime> {
+    replace_at(pass.store, service, task, &pass.down_servers).filter(|at| *at > pass.now)
+}
+
+/// Whether a task and its replacement on another node may run at the same time.
+pub(crate) fn may_overlap(store: &Store, service: &Service, task: &Task) -> bool {
+    // The task of an earlier release gets a replacement like itself.
+    service.spec.may_overlap_across_nodes()
+        && (store.is_current(task) || service.spec_with(task.template).may_overlap_across_nodes())
+}
+
+/// Whether a task can stay wanted while its node is down and its replacement starts.
+pub(crate) fn may_return(service: &Service, task: &Task) -> bool {
+    service.spec.update.order != UpdateOrder::StopFirst
+        && service.spec.template.container.lease.is_none()
+        && !lease::has_one(service, task)
+}
 
 /// Whether the only active task of a slot is to be replaced now because its node has lost its
 /// engine. Its container may still run and serve, and nobody can end it. So never where only one
@@ -68,9 +149,7 @@ pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, t
     let needs_pause =
         failed_successor(tasks, task).is_some_and(is_since_loss) && is_on_lost_node(pass.store, task);
     let is_wanted = task.observed.is_healthy() && !task.moves && !is_outdated(pass, service, task);
-    // One of a release before gets a replacement like itself, which may have a lease.
-    let may_double = pass.store.is_current(task) || service.spec_with(task.template).order().start_first;
-    is_wanted && pass.store.starts_first(service) && may_double && !needs_pause
+    is_wanted && may_return(service, task) && !needs_pause
 }
 
 /// Whether a task on a lost node stays wanted beside the successor that a release has given it.
@@ -88,12 +167,34 @@ pub(super) fn awaits_successor(
 
 /// Ends the replaced task of a slot when it is of no use any more.
 pub(super) fn look(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>) {
+    if let [old, new] = tasks.active[..] {
+        return end_overlap(pass, service, old, new);
+    }
     let (Some(old), Some(new)) = (tasks.replaced, tasks.active.first()) else { return };
     let Some(node) = node_of(pass.store, old) else { return };
     if is_healthy(pass.store, new) || !old.observed.is_healthy() {
         pass.stop_beside(old, Some(new), reason(node));
     } else if node.state != NodeState::Down && node.facts.engine_ok {
         pass.wake(confirmed(service, tasks, node, (old, new)), Key::Slot(old.service, old.slot));
+    }
+}
+
+/// Stops one of two tasks that may not run side by side, when the node of the older one is back.
+fn end_overlap(pass: &mut Pass<'_>, service: &Service, old: &Task, new: &Task) {
+    let is_back = |node: &&Node| node.state != NodeState::Down && node.since >= new.created;
+    let Some(node) = node_of(pass.store, old).filter(is_back) else { return };
+    if may_overlap(pass.store, service, old)
+        || old.node == new.node
+        || new.node.is_none()
+        || is_on_lost_node(pass.store, new)
+    {
+        return;
+    }
+    let is_fit = old.observed.is_healthy() && node.facts.engine_ok && !wants_to_move(pass, service, old);
+    if is_fit && !new.observed.is_healthy() {
+        pass.stop_beside(new, Some(old), message!(OriginalReturned { node: node.facts.hostname }));
+    } else {
+        pass.stop_beside(old, Some(new), reason(node));
     }
 }
 

@@ -23,6 +23,7 @@ use super::{
     state::{Activity, Blocker, Observations, Participation, SlotState},
     takes_new,
 };
+use crate::reconcile::lost;
 use crate::{
     enforce, order,
     pass::Pass,
@@ -249,6 +250,12 @@ impl<'a> Standing<'a> {
         // Passed over at once, a replica on trial would let the release go on to the next ones.
         let on_trial = untried.or_else(|| stopped_for_release(pass.store, service, slot));
         let awaited = on_trial.and_then(|task| awaited_until(pass, service, node_of(pass.store, task)?));
+        // A replica that waits for its node counts as unavailable, and no release replaces it meanwhile.
+        let delayed = goes.xor(stays).and_then(|task| lost::waits_until(pass, service, task));
+        if delayed.is_some() {
+            standing.block(Blocker::Node);
+        }
+        let awaited = awaited.into_iter().chain(delayed).min();
         standing.next_look = standing.next_look.into_iter().chain(awaited).chain(for_room).min();
         standing.classify(pass, service, may_lack_room, awaited.is_some(), arrival.failed_for_good);
         standing

@@ -24,6 +24,7 @@ use model::{
 };
 use store::Store;
 
+use crate::reconcile::lost;
 use crate::{
     certificates, enforce, failover, home, lease, needs, order,
     reconcile::{
@@ -349,7 +350,12 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<Message> 
                 .or_else(|| {
                     Some(message!(ReplacementWaits { node, awaited: needs::missing(store, service)? }))
                 })
-                .unwrap_or_else(|| message!(NoReplacementFits { node })),
+                .unwrap_or_else(|| match lost::replace_at(store, service, task, &OnceCell::new()) {
+                    Some(at) if at > store.time() => {
+                        message!(ReplacementDelayed { node, seconds: at.since(store.time()).as_secs() + 1 })
+                    }
+                    _ => message!(NoReplacementFits { node }),
+                }),
         });
     }
     if let Some(node) = node_of(store, task).filter(|node| !node.facts.engine_ok) {

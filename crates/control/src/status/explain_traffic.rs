@@ -34,13 +34,14 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<Message> {
             message!(ReachedByPortAndName { ports: ports.join(", "), networks: names.join(", ") })
         }
     };
-    lines.push(message!(TrafficSummary { ready: route.endpoints.len(), tasks: tasks().count(), places }));
+    let ready = route.endpoints.iter().filter(|endpoint| !endpoint.is_unheard).count();
+    lines.push(message!(TrafficSummary { ready, tasks: tasks().count(), places }));
     let nodes = tasks().filter_map(|task| store.node(task.node?));
     let mut workstations = nodes.filter(|node| node.spec.class == model::node::NodeClass::Workstation);
     if let Some(node) = workstations.next().filter(|_| !ports.is_empty()) {
         lines.push(message!(PortsNotOnWorkstation { node: node.facts.hostname }));
     }
-    if route.endpoints.is_empty() {
+    if ready == 0 {
         lines.push(message!(NoEndpoints));
     }
     for task in tasks() {

@@ -71,6 +71,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         job: _,
         connections: _,
         movable: _,
+        lost_after: _,
         external_volumes: _,
         // Whether another service is well is no secret, and nothing else is asked of it.
         needs: _,

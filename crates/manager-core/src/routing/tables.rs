@@ -488,6 +488,7 @@ mod tests {
     /// returns whether the peers would be listed anew.
     fn set(sent: &mut Sent, service: u64, endpoints: Option<Vec<(u64, u64)>>) -> bool {
         let endpoint = |(task, node): (u64, u64)| Endpoint {
+            is_unheard: false,
             task: TaskId(task),
             node: NodeId(node),
             addresses: Vec::new(),

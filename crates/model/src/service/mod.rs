@@ -179,6 +179,10 @@ pub struct ServiceSpec {
     /// Compose file. A change replaces no task.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub external_volumes: BTreeSet<String>,
+    /// How long a replica's node may be silent before the replica is replaced. `None`: no longer than the
+    /// node's heartbeat timeout if two replicas of a slot may run side by side, else 15 s. A change replaces no task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_after: Option<Duration>,
 }
 
 impl ServiceSpec {

@@ -114,6 +114,19 @@ impl ServiceSpec {
         chosen
     }
 
+    /// Whether two replicas of a slot may run side by side on different nodes. That also holds where only a
+    /// host port or a maximum per node makes updates stop first.
+    pub fn may_overlap_across_nodes(&self) -> bool {
+        let container = &self.template.container;
+        let has_ports = !self.ports.is_empty() || !container.ports.is_empty();
+        let is_stateless =
+            container.lease.is_none() && !container.writes_data() && container.security.devices.is_empty();
+        self.order().start_first
+            || (self.update.order == UpdateOrder::Auto
+                && is_stateless
+                && (has_ports || !self.is_single_replica()))
+    }
+
     /// The same with what the service's `replicas` have reported: only nodes know an image's volumes.
     pub fn order_with<'t, I: Iterator<Item = &'t Task>>(&self, replicas: impl FnOnce() -> I) -> Chosen {
         let chosen = self.order();

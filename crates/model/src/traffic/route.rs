@@ -115,6 +115,9 @@ pub struct Endpoint {
     /// none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hostname: String,
+    /// Its node is down, and it stays in the route only because no other replica takes traffic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unheard: bool,
 }
 
 /// A port that every ingress node answers on.

@@ -28,6 +28,8 @@ use crate::{
 pub const MAX_REPLICAS: u32 = 10_000;
 /// All texts of one declaration together. It lies in one log entry, in the snapshot twice, and in every assignment.
 pub const MAX_SPEC_BYTES: usize = 64 << 10;
+/// A month: longer than any repair of a node.
+const MAX_LOST_AFTER: std::time::Duration = std::time::Duration::from_hours(720);
 /// Services that one service needs.
 const MAX_NEEDS: usize = 32;
 /// Other names of a service in one network.
@@ -59,6 +61,9 @@ pub fn validate_service(spec: &ServiceSpec) -> Vec<Problem> {
     ports(&mut problems, "ports", &spec.ports, &spec.template.container.ports);
     problems.ensure(!spec.template.container.security.network_host || spec.ports.is_empty(), "ports", || {
         "a container on its node's network has no address that routers could reach; leave out one of the two".into()
+    });
+    problems.ensure(spec.lost_after.is_none_or(|time| time <= MAX_LOST_AFTER), "lost_after", || {
+        "must be at most 720h".into()
     });
     problems.at_most(spec.needs.len(), MAX_NEEDS, "needs", "services");
     for (index, name) in spec.needs.iter().enumerate() {

@@ -143,6 +143,11 @@ impl World {
                         about(None),
                     ));
                 }
+                // The last replicas stay in the routes while their nodes are down.
+                let is_heard = |id: &TaskId| {
+                    store.task(*id).is_some_and(|it| routes::out_of_rotation(store, it).is_none())
+                };
+                let wanted: Vec<TaskId> = wanted.into_iter().filter(is_heard).collect();
                 let now = host.clock.read(self.now()).mono;
                 let excluded = host
                     .router

@@ -472,6 +472,7 @@ fn config(lab: &Lab) -> MeshConfig {
         endpoints: tasks
             .iter()
             .map(|task| Endpoint {
+                is_unheard: false,
                 task: TaskId(*task),
                 node: NodeId(1),
                 addresses: Vec::new(),

@@ -87,6 +87,7 @@ macro_rules! tasks { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next! 
     NotRemoving { service: String } => "nobody removed service \"{service}\"";
     NotStandingBy { id: String } => "task {id} does not stand by any more";
     NotStarted => "has not started yet";
+    OriginalReturned { node: String } => "node {node} is back with the healthy replica";
     OtherNodesPull => "other nodes pull first";
     OutOfMemory { limit: String } => "killed by the kernel: out of memory, its limit is {limit}";
     Parked => "stands by for a rollback";
@@ -105,6 +106,8 @@ macro_rules! tasks { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next! 
          newer release. See orchctl volume ls; then volume set-home {volume} OTHER-NODE, or to start here: \
          service update {service} --force, with the --image that ran last";
     ReplacedWhileDown { node: String } => "replaced while node {node} was down";
+    ReplacementDelayed { node: Message, seconds: u64 } =>
+        "waits for {node}; the replica is replaced in {seconds} s";
     ReplacementStarting { node: Message, successor_node: String } =>
         "is on {node}; its replacement starts on node {successor_node}";
     ReplacementWaits { node: Message, awaited: Message } =>
