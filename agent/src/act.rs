@@ -225,6 +225,13 @@ impl Executor {
                     drop(events.send(told.unwrap_or(Event::ProbeSkipped { probe })).await);
                 });
             }
+            Action::ListPorts { task, container } => {
+                let (engine, events) = (self.engine.clone(), self.events.clone());
+                self.spawn(async move {
+                    let listeners = engine.listeners(&container).await;
+                    drop(events.send(Event::PortsListed { task, container, listeners }).await);
+                });
+            }
             Action::KeepFiles { task, files } => {
                 let (kept, events) = (self.files.clone(), self.events.clone());
                 let (before, done) = self.files_turn();

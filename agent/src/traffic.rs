@@ -468,6 +468,7 @@ mod tests {
         let route = |service, tasks: &[u64]| {
             let endpoint = |task: &u64| Endpoint {
                 is_unheard: false,
+                listening: None,
                 task: TaskId(*task),
                 node: NodeId(1),
                 addresses: Vec::new(),

@@ -142,6 +142,7 @@ fn assignment(task: u64) -> Assignment {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        target_ports: Vec::new(),
         required_volumes: Vec::new(),
         previous_image: None,
         pin: None,

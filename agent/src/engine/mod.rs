@@ -22,6 +22,7 @@ mod error;
 mod exec;
 mod hidden;
 mod images;
+mod listeners;
 mod logs;
 pub mod mounts;
 mod networks;

@@ -83,6 +83,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        target_ports: Vec::new(),
         required_volumes: Vec::new(),
         previous_image: None,
         pin: None,

@@ -125,6 +125,13 @@ pub enum Action {
         /// What.
         request: Box<ProbeRequest>,
     },
+    /// Find out on which ports a running container listens. Answered by `PortsListed`.
+    ListPorts {
+        /// The container's task.
+        task: TaskId,
+        /// The engine's id.
+        container: String,
+    },
     /// Keep the secrets and configs of a task in memory, all or none, where the engine can mount them: see
     /// [`ContainerRequest::files`](crate::engine::ContainerRequest). Never on a disk. Answered by `FilesKept`.
     KeepFiles {

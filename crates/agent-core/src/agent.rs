@@ -214,6 +214,9 @@ impl Agent {
             Event::MeshDrained { task } => self.mesh_drained(task),
             Event::Probed { probe, answer } => self.probed(probe, Some(answer), now),
             Event::ProbeSkipped { probe } => self.probed(probe, None, now),
+            Event::PortsListed { task, container, listeners } => {
+                self.ports_listed(task, &container, listeners, now)
+            }
             Event::FilesKept { task, outcome } => self.files_kept(task, outcome),
             Event::CertificateKept { secret, version, outcome } => {
                 self.certificate_kept(&secret, version, outcome);

@@ -8,6 +8,7 @@ use model::{
     time::Instant,
 };
 
+use crate::listening::Listening;
 use crate::{
     engine::{Cause, CheckResult},
     probes::Probing,
@@ -73,6 +74,8 @@ pub(crate) struct Container {
     pub was_ready: bool,
     /// Its probes; `None` until they begin.
     pub probing: Option<Probing>,
+    /// The search for its ports; `None` if nothing depends on them.
+    pub listening: Option<Box<Listening>>,
     /// Stops that failed.
     pub stop_failures: u32,
     /// While its task is wanted it is not tidied away before this.
@@ -119,6 +122,7 @@ impl Container {
             adopted: false,
             was_ready: false,
             probing: None,
+            listening: None,
             stop_failures: 0,
             remove_at: Instant::ZERO,
             image: String::new(),

@@ -13,6 +13,7 @@ use model::{
 };
 
 use crate::engine::{ContainerChange, ContainerView, EngineError, OpOutcome};
+use crate::listening::Listeners;
 
 /// One input. Time comes beside it, never in it.
 ///
@@ -107,6 +108,15 @@ pub enum Event {
         probe: u64,
         /// The answer; an error is one short line.
         answer: Result<(), String>,
+    },
+    /// The answer to `ListPorts`.
+    PortsListed {
+        /// The container's task.
+        task: TaskId,
+        /// The engine's id.
+        container: String,
+        /// What was found.
+        listeners: Listeners,
     },
     /// A copy from a container that has ended is over, or a container's reading of a dump, well or
     /// not: the answer to each `OpenExec` for one.

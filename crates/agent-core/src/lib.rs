@@ -20,6 +20,7 @@ pub mod event;
 mod fetch;
 mod files;
 mod lease;
+pub mod listening;
 mod managers;
 mod prepare;
 pub mod probes;

@@ -194,7 +194,10 @@ impl Track {
 impl Container {
     /// What the engine's check and the probes say together, and why: what its log names as the cause comes first.
     pub(crate) fn fitness(&self) -> (Health, Message) {
-        let (health, why) = self.judged();
+        let (health, why) = match (self.judged(), self.listening.as_ref().and_then(|it| it.waits())) {
+            ((Health::None | Health::Healthy, _), Some(waits)) => (Health::Starting, waits),
+            (judged, _) => judged,
+        };
         // A signal is no cause here: it is the one by which what is unhealthy is stopped.
         match self.cause.as_ref().and_then(|cause| cause.error.as_ref()) {
             Some(detail) if matches!(health, Health::Unhealthy | Health::Unready) => {
@@ -298,14 +301,17 @@ impl Task {
 
     /// It was found running, and its probes have no verdict yet: nothing is known that could be told.
     pub(crate) fn awaits_probes(&self) -> bool {
-        let Some(probes) = self.probes().filter(|_| self.is_wanted()) else { return false };
         let Some((_, container)) = self.current().filter(|(_, c)| c.adopted && c.phase == Phase::Running)
         else {
             return false;
         };
-        if planted::is(Bug::ProbesForgotten) {
+        if planted::is(Bug::ProbesForgotten) || !self.is_wanted() {
             return false;
         }
+        if container.listening.as_ref().is_some_and(|listening| listening.lacks_answer()) {
+            return true;
+        }
+        let Some(probes) = self.probes() else { return false };
         let Some(probing) = &container.probing else { return true };
         match (probing.track(Kind::Startup), probing.track(Kind::Readiness)) {
             (Some(startup), _) if startup.verdict.is_none() => {

@@ -417,7 +417,7 @@ impl Task {
             && container.phase == Phase::Ended
         {
             container.phase = Phase::Created;
-            (container.probing, container.is_ending) = (None, false);
+            (container.probing, container.listening, container.is_ending) = (None, None, false);
         }
         self.seen(view, true, context);
     }
@@ -613,6 +613,7 @@ impl Task {
         observed.attempts.drain(..surplus);
         observed.health = Health::None;
         observed.ports.clear();
+        observed.listening = None;
     }
 
     /// What follows from the end of a wanted container.
@@ -686,6 +687,7 @@ impl Task {
         }
         let (id, (health, why), image) = (id.clone(), container.fitness(), container.image.clone());
         let ports = container.ports.clone();
+        let listening = container.listening.as_ref().and_then(|listening| listening.reported());
         let hook_failure = container.hook_failure.clone();
         let addresses = self
             .assignment
@@ -719,14 +721,18 @@ impl Task {
         if *observed.image != image {
             observed.image = image.into();
         }
-        (observed.ports, observed.addresses) = (ports, addresses);
+        (observed.ports, observed.addresses, observed.listening) = (ports, addresses, listening);
     }
 
-    /// Notes when a container with probes begins to start, and when that is over.
+    /// Notes when a container that this agent checks begins to start, and when that is over.
     fn note_start(&mut self, container: &str, health: Health) {
-        let has_probes = || self.spec().is_some_and(|spec| !spec.probes.is_empty());
-        let is_first = self.containers.get(container).is_some_and(|container| !container.was_ready);
-        let starting = if health == Health::Starting && is_first && has_probes() { container } else { "" };
+        let known = self.containers.get(container);
+        let is_checked = || {
+            self.spec().is_some_and(|spec| !spec.probes.is_empty())
+                || known.is_some_and(|it| it.listening.is_some())
+        };
+        let is_first = known.is_some_and(|container| !container.was_ready);
+        let starting = if health == Health::Starting && is_first && is_checked() { container } else { "" };
         starting.clone_into(&mut self.starting);
     }
 

@@ -31,6 +31,7 @@ pub(crate) fn assignment(task: u64) -> Assignment {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        target_ports: Vec::new(),
         required_volumes: Vec::new(),
         previous_image: None,
         pin: None,

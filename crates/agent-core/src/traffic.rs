@@ -190,11 +190,16 @@ impl Traffic {
     }
 
     fn table(&self) -> RouteTable {
+        let mut services: Vec<ServiceRoute> = self.services.values().cloned().collect();
+        if !self.in_session {
+            // Without a manager, nobody would say that further ports have been opened.
+            services.iter_mut().flat_map(|route| &mut route.endpoints).for_each(|it| it.listening = None);
+        }
         RouteTable {
             version: self.version,
             ingress: self.ingress,
             outbound: self.outbound,
-            services: self.services.values().cloned().collect(),
+            services,
             peers: self.peers.clone(),
             networks: self.networks.clone(),
             removed: self.removed.clone(),
@@ -207,6 +212,7 @@ impl Traffic {
     pub(crate) fn close(&mut self) {
         self.in_session = false;
         self.parts.clear();
+        self.changed = true;
     }
 }
 

@@ -93,6 +93,7 @@ impl Agent {
         self.close_standby(id, now);
         if free {
             self.probe(id, now);
+            self.list_ports(id, now);
         }
         let Some(task) = self.tasks.get_mut(&id) else { return };
         if free {

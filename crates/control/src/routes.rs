@@ -63,6 +63,7 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
                 },
                 hostname: hostname(store, service, task).unwrap_or_default(),
                 is_unheard,
+                listening: task.observed.listening.clone(),
             })
         })
         .collect();

@@ -159,6 +159,11 @@ impl World {
                 let (after, answer) = self.nodes[node].engine.probe(&request, calm, at);
                 self.later_agent(node, after, AgentInput::Core(Input::Probed { probe, answer }));
             }
+            Action::ListPorts { task, container } => {
+                let listeners = self.nodes[node].engine.listeners(&container, at);
+                let listed = Input::PortsListed { task, container, listeners };
+                self.later_agent(node, crate::queue::MS, AgentInput::Core(listed));
+            }
             Action::Mesh(config) => self.tell_router(node, Said::Configure(config)),
             Action::DrainTask { task, .. } => self.tell_router(node, Said::Drain(task)),
             Action::OpenExec { stream, container, exec, .. } => self.open_exec(node, stream, container, exec),

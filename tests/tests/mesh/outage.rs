@@ -87,6 +87,7 @@ impl Site {
 fn endpoint(task: u64, node: u64) -> Endpoint {
     Endpoint {
         is_unheard: false,
+        listening: None,
         task: TaskId(task),
         node: NodeId(node),
         addresses: Vec::new(),

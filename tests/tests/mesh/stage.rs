@@ -199,6 +199,7 @@ pub fn address_of(task: u64) -> Ipv4Addr {
 pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
     let endpoint = |task: &u64| Endpoint {
         is_unheard: false,
+        listening: None,
         task: TaskId(*task),
         node: NodeId(1),
         addresses: Vec::new(),

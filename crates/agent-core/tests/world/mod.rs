@@ -134,6 +134,7 @@ impl World {
                 | Action::OpenStats { .. }
                 | Action::Authority { .. }
                 | Action::Mesh(_)
+                | Action::ListPorts { .. }
                 | Action::DrainTask { .. }
                 | Action::KeepFiles { .. }
                 | Action::WipeFiles { .. }
@@ -410,6 +411,7 @@ pub fn assignment(task: u64) -> Assignment {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        target_ports: Vec::new(),
         required_volumes: Vec::new(),
         previous_image: None,
         pin: None,

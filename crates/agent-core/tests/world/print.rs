@@ -45,6 +45,7 @@ pub fn action(action: &Action) -> Option<String> {
             Check::Exec(words) => format!("probe {} {}", request.container, words.join(" ")),
             other => format!("probe {} {other:?}", request.container),
         },
+        Action::ListPorts { container, .. } => format!("list the ports of {container}"),
         Action::Status(_) => return None,
         Action::Exit => "exit".to_owned(),
     })

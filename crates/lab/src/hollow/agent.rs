@@ -152,6 +152,10 @@ impl Agent {
                 Action::Probe { probe, .. } => {
                     self.core.handle_event(Event::Probed { probe, answer: Ok(()) }, now);
                 }
+                Action::ListPorts { task, container } => {
+                    let listeners = agent_core::listening::Listeners::Hidden;
+                    self.core.handle_event(Event::PortsListed { task, container, listeners }, now);
+                }
                 Action::KeepFiles { task, .. } => {
                     self.core.handle_event(Event::FilesKept { task, outcome: Ok(()) }, now);
                 }

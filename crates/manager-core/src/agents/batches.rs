@@ -100,6 +100,7 @@ mod tests {
             restart: RestartPolicy::default(),
             is_replica: false,
             is_restored: false,
+            target_ports: Vec::new(),
             required_volumes: Vec::new(),
             previous_image: None,
             pin: Some(ImagePin::Digest("d".repeat(200))),

@@ -7,6 +7,8 @@ use std::{
     sync::Arc,
 };
 
+use model::hash::Fnv;
+use model::status::ReasonCode;
 use model::{
     id::{NodeId, ServiceId, TaskId},
     node::session::{Assignment, AssignmentSet, ManagerMessage, set_hash},
@@ -60,9 +62,20 @@ pub(crate) struct Sent {
     /// The [`set_hash`] of each assignment alone. With the other fields it covers all that can change
     /// of one: a template's contents never do.
     hashes: BTreeMap<TaskId, u64>,
-    /// The tasks that must not start without their slot's data.
-    requiring_data: BTreeSet<TaskId>,
+    /// The [`settings_hash`] of each assignment that has one.
+    settings: BTreeMap<TaskId, u64>,
     node_name: String,
+}
+
+/// A hash of the fields that can change while the task stays the same; `None` if none of them is set.
+fn settings_hash(assignment: &Assignment) -> Option<u64> {
+    let Assignment { data, target_ports, .. } = assignment;
+    (data.is_required || !target_ports.is_empty()).then(|| {
+        let mut hash = Fnv::new();
+        hash.write(&[data.is_required.into()]);
+        target_ports.iter().for_each(|port| hash.write(&port.to_be_bytes()));
+        hash.finish_mixed()
+    })
 }
 
 /// What a node is to be told of a task.
@@ -176,20 +189,20 @@ impl Agents {
         }
         let Some((_, session)) = self.sessions.of_node(node) else { return };
         let State::Open(open) = &mut session.state else { return };
-        let Sent { hashes, requiring_data, node_name } = &mut open.sent;
+        let Sent { hashes, settings, node_name } = &mut open.sent;
         let renamed = upsert.first().filter(|first| first.node_name != *node_name);
         let is_renamed = renamed.map(|first| node_name.clone_from(&first.node_name)).is_some();
         remove.retain(|id| {
-            requiring_data.remove(id);
+            settings.remove(id);
             hashes.remove(id).is_some() && !whole
         });
         upsert.retain(|assignment| {
             let hash = set_hash([assignment]);
-            let has_other_need = match assignment.data.is_required {
-                true => requiring_data.insert(assignment.task),
-                false => requiring_data.remove(&assignment.task),
+            let has_other_settings = match settings_hash(assignment) {
+                Some(own) => settings.insert(assignment.task, own) != Some(own),
+                None => settings.remove(&assignment.task).is_some(),
             };
-            hashes.insert(assignment.task, hash) != Some(hash) || has_other_need || whole || is_renamed
+            hashes.insert(assignment.task, hash) != Some(hash) || has_other_settings || whole || is_renamed
         });
         if !whole && upsert.is_empty() && remove.is_empty() {
             return;
@@ -199,8 +212,10 @@ impl Agents {
         // difference is empty.
         let has_it = whole && open.offered == Some(hash);
         if has_it {
-            // The hash does not tell whether a slot's data is still required.
-            upsert.retain(|assignment| !assignment.data.storage.is_empty());
+            // The hash does not tell whether a slot's data is still required, or which ports are awaited.
+            let awaits_ports =
+                |id| store.task(id).is_some_and(|it| it.observed.message.has(ReasonCode::PortsNotListening));
+            upsert.retain(|assignment| !assignment.data.storage.is_empty() || awaits_ports(assignment.task));
         }
         let base = (has_it || !whole).then_some(open.fence.sequence);
         (open.whole, open.offered) = (false, None);
@@ -302,6 +317,7 @@ impl Agents {
                 _ => is_replica && is_restored(at),
             }),
             required_volumes: control::required_volumes(store, task),
+            target_ports: if is_replica { service.target_ports(task.template) } else { Vec::new() },
             pin,
             previous_image,
             ids: Vec::new(),

@@ -120,7 +120,10 @@ impl Agents {
                 continue;
             }
             session.withheld.remove(&id);
-            // An older manager would skip the field, and hold another state than the leader.
+            // An older manager would skip these fields, and hold another state than the leader.
+            if is_upgrading {
+                observed.listening = None;
+            }
             if is_upgrading && observed.storage != task.observed.storage {
                 session.withheld.insert(id, observed.clone());
                 self.sessions.withholding.insert(connection);

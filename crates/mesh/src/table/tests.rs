@@ -39,6 +39,7 @@ fn config(services: Vec<ServiceRoute>) -> MeshConfig {
 fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
     let endpoint = |task: u64| Endpoint {
         is_unheard: false,
+        listening: None,
         task: TaskId(task),
         node: NodeId(task),
         addresses: vec![NetworkAddress { network: NETWORK, address: Ipv4Addr::new(10, 20, task as u8, 2) }],

@@ -80,6 +80,9 @@ pub struct Assignment {
     /// Named volumes that have had data on this node: its engine must not create them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub required_volumes: Vec<String>,
+    /// The TCP target ports of a replica. Without a health check, its container is ready once it listens on one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub target_ports: Vec<u16>,
     /// What the image's tag means.
     pub pin: Option<ImagePin>,
     /// The image of the release that a rollback goes to, as it is pulled: the node does not remove
@@ -680,6 +683,7 @@ mod tests {
             restart: RestartPolicy::default(),
             is_replica: false,
             is_restored: false,
+            target_ports: Vec::new(),
             required_volumes: Vec::new(),
             previous_image: None,
             pin: None,

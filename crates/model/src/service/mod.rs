@@ -412,6 +412,16 @@ impl Service {
         ports
     }
 
+    /// The TCP ports of a release's containers that published ports lead to, ascending.
+    pub fn target_ports(&self, number: TemplateVersion) -> Vec<u16> {
+        let on_host = self.template_of(number).into_iter().flat_map(|template| &template.container.ports);
+        let on_host =
+            on_host.filter(|port| port.protocol == container::Protocol::Tcp).map(|port| port.target);
+        let ports: BTreeSet<u16> =
+            self.ports_of(number).iter().map(|port| port.target).chain(on_host).collect();
+        ports.into_iter().collect()
+    }
+
     /// The declaration that a way back to a kept release brings. The count and the ports stay as
     /// they are now.
     pub fn spec_back_to(&self, number: TemplateVersion) -> Option<ServiceSpec> {

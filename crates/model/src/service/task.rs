@@ -150,6 +150,9 @@ pub struct BoundPort {
 /// Past attempts kept per task; older ones are forgotten, so that a crash loop stays bounded.
 pub const MAX_ATTEMPTS_KEPT: usize = 5;
 
+/// The most ports in [`Observed::listening`]. A container with more counts as listening on any.
+pub const MAX_LISTENING: usize = 64;
+
 /// What the agent last said of a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -182,6 +185,10 @@ pub struct Observed {
     /// The replica's anonymous volumes and network mounts; `None` if the replica has written no data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Box<Storage>>,
+    /// The TCP ports on which a container without a health check listens, while it may still be starting.
+    /// Connections to other ports of its service are refused meanwhile. `None`: any port may be open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listening: Option<Box<[u16]>>,
 }
 
 impl Observed {

@@ -97,6 +97,17 @@ pub struct NetworkAddress {
     pub address: Ipv4Addr,
 }
 
+impl ServiceRoute {
+    /// The ports on which any replica accepts connections; `None` if some replica may listen on any port.
+    pub fn open_ports(&self) -> Option<std::collections::BTreeSet<u16>> {
+        let mut ports = std::collections::BTreeSet::new();
+        for endpoint in &self.endpoints {
+            ports.extend(endpoint.listening.as_deref()?);
+        }
+        Some(ports)
+    }
+}
+
 /// A task that takes traffic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
@@ -118,6 +129,9 @@ pub struct Endpoint {
     /// Its node is down, and it stays in the route only because no other replica takes traffic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unheard: bool,
+    /// See [`Observed::listening`](crate::service::task::Observed::listening).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listening: Option<Box<[u16]>>,
 }
 
 /// A port that every ingress node answers on.

@@ -1,11 +1,13 @@
 //! What a container answers when its node's agent asks: the truth, a little late, and now and then nothing.
 
+use agent_core::listening::Listeners;
 use agent_core::probes::ProbeRequest;
 use model::service::{
     probe::{Check, Diagnosis, DiagnosisBy, Probe, Probes},
     task::Health,
 };
 
+use super::Power;
 use super::{Engine, Status};
 use crate::{
     queue::{MS, Time},
@@ -47,6 +49,15 @@ pub(crate) fn declared(rng: &mut SimRng) -> Probes {
 }
 
 impl Engine {
+    /// An application opens its ports when it has booted.
+    pub(crate) fn listeners(&self, container: &str, now: Time) -> Listeners {
+        match self.containers.get(container).filter(|_| self.power == Power::Up).map(|it| &it.status) {
+            Some(Status::Running { since, .. }) if now < since + BOOT => Listeners::Ports(Vec::new()),
+            Some(Status::Running { .. }) => Listeners::Ports(vec![80, 8080]),
+            _ => Listeners::Unknown,
+        }
+    }
+
     /// The answer, and when it comes. A sound application is not ready once in a while, never twice in a row.
     pub(crate) fn probe(
         &mut self,

@@ -3,6 +3,7 @@
 //! An agent may be wrong, late or hostile: it speaks only of tasks that its node holds, under its present registration; an
 //! ended task stays ended; an older attempt never hides a newer one; and what it says is cut to a size.
 
+use model::service::task::MAX_LISTENING;
 use model::{
     command::Answer,
     id::NodeId,
@@ -126,6 +127,7 @@ fn clip(observed: &Observed, images: &mut Texts) -> Observed {
         ports: observed.ports.iter().take(MAX_PORTS).copied().collect(),
         addresses: observed.addresses.iter().take(MAX_NETWORKS).copied().collect(),
         storage: observed.storage.as_deref().map(clip_storage).map(Box::new),
+        listening: observed.listening.clone().filter(|ports| ports.len() <= MAX_LISTENING),
     }
 }
 

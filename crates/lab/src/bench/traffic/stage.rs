@@ -473,6 +473,7 @@ fn config(lab: &Lab) -> MeshConfig {
             .iter()
             .map(|task| Endpoint {
                 is_unheard: false,
+                listening: None,
                 task: TaskId(*task),
                 node: NodeId(1),
                 addresses: Vec::new(),

@@ -91,6 +91,7 @@ macro_rules! tasks { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next! 
     OtherNodesPull => "other nodes pull first";
     OutOfMemory { limit: String } => "killed by the kernel: out of memory, its limit is {limit}";
     Parked => "stands by for a rollback";
+    PortsNotListening { ports: String } => "the container does not listen on port {ports} yet";
     ProbeFailed { probe: String, output: String } => "its {probe} probe says: {output}";
     ProcessSignalled { signal: String } => "its process was ended by SIG{signal}";
     PullPolicyNever => "its pull policy is never";
