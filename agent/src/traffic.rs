@@ -22,6 +22,7 @@ use model::{
     traffic::{ServiceCounts, route::ServiceRoute},
 };
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::sync::watch;
 use tokio::{
     net::{
         UnixStream,
@@ -30,7 +31,9 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::network::refusals;
 use crate::{
     frame,
     host::program,
@@ -80,8 +83,11 @@ pub async fn keep(
     mut requests: mpsc::UnboundedReceiver<TrafficRequest>,
     events: mpsc::Sender<Event>,
 ) {
+    let (refusals, wanted) = watch::channel(None);
+    let _loader = AbortOnDropHandle::new(tokio::spawn(refusals::keep(node, wanted)));
     let mut keeper = Keeper {
         directory,
+        refusals,
         node,
         settings,
         config: None,
@@ -130,6 +136,8 @@ pub async fn keep(
 
 struct Keeper {
     directory: PathBuf,
+    /// The packet rules that follow from the configuration; `None` before the first one.
+    refusals: watch::Sender<Option<String>>,
     node: NodeId,
     settings: Settings,
     /// What it is to serve, as last wished.
@@ -195,8 +203,16 @@ impl Keeper {
 
     fn remember(&mut self, request: TrafficRequest) {
         if let TrafficRequest::Configure(config) = request {
-            self.config = Some(config);
+            self.set_config(config);
         }
+    }
+
+    fn set_config(&mut self, config: Box<MeshConfig>) {
+        let rules = Some(refusals::rules(&config));
+        if *self.refusals.borrow() != rules {
+            self.refusals.send_replace(rules);
+        }
+        self.config = Some(config);
     }
 
     async fn greet(&self) -> Result<(UnixStream, Greeting)> {
@@ -279,7 +295,7 @@ impl Keeper {
             // Closed and wanted again meanwhile.
             drains.retain(|(task, _)| !config.locals.iter().any(|local| local.task == *task));
             self.number += 1;
-            self.config = Some(config.clone());
+            self.set_config(config.clone());
             frame::write(writer, &AgentFrame::Configure { number: self.number, config }).await?;
         }
         for (task, cut_after) in drains {

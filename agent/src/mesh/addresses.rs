@@ -112,7 +112,9 @@ async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
         return;
     }
     let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, Target::fixed(meant.port())));
-    let Some((backend, _ticket)) = tcp::reach(&proxy, find, asker, false).await else { return };
+    let Some((backend, _ticket)) = tcp::reach(&proxy, find, asker, false).await else {
+        return socket::abort(&socket);
+    };
     tcp::join(socket, backend, &[]).await;
 }
 

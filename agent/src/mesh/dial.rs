@@ -79,6 +79,15 @@ pub enum Transport {
     Peer(Box<PeerStream>),
 }
 
+impl Transport {
+    /// Makes the replica see a reset when this is dropped. A stream to another node does so by itself.
+    pub fn abort(&self) {
+        if let Self::Socket(backend) = self {
+            socket::abort(backend);
+        }
+    }
+}
+
 /// Connects to a replica.
 ///
 /// # Errors

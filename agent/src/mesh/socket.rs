@@ -46,6 +46,12 @@ pub fn tune(socket: impl AsFd) -> io::Result<()> {
     Ok(sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?)
 }
 
+/// Makes the closing of a socket reset its connection, so that the other end sees an error and not a clean end.
+pub fn abort(socket: impl AsFd) {
+    // It fails only for a connection that is gone already.
+    let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+}
+
 /// An address as people write it: IPv4 that came through an IPv6 socket is IPv4.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())

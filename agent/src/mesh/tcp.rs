@@ -11,6 +11,7 @@ use mesh::{
 };
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 
+use super::dial::Transport;
 use super::{
     dial::{Backend, CONNECT},
     duplex,
@@ -40,14 +41,19 @@ pub async fn serve(
     join(socket, backend, &head).await;
 }
 
-/// Carries a connection to a backend, which gets `head` first.
+/// Carries a connection to a backend, which gets `head` first. A reset at one end resets the other.
 pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8]) {
-    if backend.transport.write_all(head).await.is_ok() {
-        tokio::select! {
-            // A broken connection is its two ends' business: both see it closed.
-            _ = duplex::join_socket(&mut socket, &mut backend.transport) => {}
-            () = backend.guard.cut() => {}
-        }
+    if let Transport::Peer(stream) = &mut backend.transport {
+        stream.report_resets();
+    }
+    let is_broken = backend.transport.write_all(head).await.is_err()
+        || tokio::select! {
+            ended = duplex::join_socket(&mut socket, &mut backend.transport) => ended.is_err(),
+            () = backend.guard.cut() => false,
+        };
+    if is_broken {
+        super::socket::abort(&socket);
+        backend.transport.abort();
     }
 }
 

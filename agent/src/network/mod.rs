@@ -9,7 +9,8 @@
 //! Read in this order: `plan` (names and addresses), `kernel` (links and routes), `ports`
 //! (containers that are off their bridge), `rules` (nftables), `firewall` (what the host's own
 //! rules break), `resolver` (where containers ask for names), this file, then `keep`. `routing` keeps
-//! these addresses out of the host's own traffic, and `dial` connects to containers.
+//! these addresses out of the host's own traffic, `dial` connects to containers, and
+//! `refusals` rejects connections to services that do not listen.
 
 pub mod dial;
 mod firewall;
@@ -18,6 +19,7 @@ mod kernel;
 mod nft;
 pub mod plan;
 pub mod ports;
+pub mod refusals;
 pub mod resolver;
 pub mod routing;
 mod rules;

@@ -9,6 +9,7 @@ use model::{
 };
 use tokio::process::Command;
 
+use super::refusals;
 use super::{
     nft::{Failure, apply, nft},
     plan,
@@ -57,13 +58,13 @@ pub async fn legacy() -> Option<String> {
     saved.status.success().then(|| String::from_utf8_lossy(&saved.stdout).into_owned())
 }
 
-/// Removes the table, if there is one.
+/// Removes the tables, if there are any.
 ///
 /// # Errors
 /// As [`replace`], except that whoever cannot use `nft` has made no table, so that there is nothing to remove.
 pub async fn remove(node: NodeId) -> Result<(), String> {
     let name = name(node);
-    match nft(&format!("add table ip {name}\ndelete table ip {name}\n")).await {
+    match nft(&format!("add table ip {name}\ndelete table ip {name}\n{}", refusals::removal(node))).await {
         Err(Failure::Unusable(why)) => {
             tracing::debug!(why, "no packet rules of ours can be here");
             Ok(())

@@ -86,8 +86,9 @@ async fn carry(proxy: &ProxyState, task: TaskId, port: u16, client: IpAddr, stre
             stream.set_purpose(Purpose::Inbound(service));
             if answer(stream, Answer::Open).await.is_ok() {
                 tokio::select! {
-                    // A broken connection is its two ends' business: both see it closed.
-                    _ = duplex::join(stream, &mut backend.transport) => {}
+                    ended = duplex::join(stream, &mut backend.transport) => if ended.is_err() {
+                        backend.transport.abort();
+                    },
                     () = backend.guard.cut() => {}
                 }
             }

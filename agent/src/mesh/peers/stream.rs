@@ -35,6 +35,7 @@ pub struct PeerStream {
     shared: Arc<Shared>,
     sent_end: bool,
     read_end: bool,
+    reports_resets: bool,
     _counted: Option<Counted>,
 }
 
@@ -120,12 +121,25 @@ impl PeerStream {
     pub fn new(stream: Stream, conn: Arc<PeerConn>, counted: Option<Counted>) -> Self {
         let shared = Arc::<Shared>::default();
         conn.streams.lock().insert(stream.id().val(), shared.clone());
-        Self { stream: stream.compat(), conn, shared, sent_end: false, read_end: false, _counted: counted }
+        Self {
+            stream: stream.compat(),
+            conn,
+            shared,
+            sent_end: false,
+            read_end: false,
+            reports_resets: false,
+            _counted: counted,
+        }
     }
 
     /// Notes what it carries, once its task has taken the connection.
     pub fn set_purpose(&self, purpose: Purpose) {
         self.shared.purpose.get_or_init(|| purpose);
+    }
+
+    /// Makes reads fail at a reset, instead of ending.
+    pub fn report_resets(&mut self) {
+        self.reports_resets = true;
     }
 
     /// Whether the end that was read is a reset, or the loss of the connection. yamux reads those as
@@ -169,10 +183,10 @@ impl AsyncRead for PeerStream {
         let room = buf.remaining();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         self.read_end |= room > 0 && buf.remaining() == room;
-        // Its client has gone. Taken for a half that ends, it would stay for as long as a replica
+        // If the client of an inbound stream has gone and that were taken for an end, the stream would stay for as long as a replica
         // hangs, and yamux ends a connection that has too many.
-        if self.read_end && self.is_broken() && matches!(self.shared.purpose.get(), Some(Purpose::Inbound(_)))
-        {
+        let is_inbound = || matches!(self.shared.purpose.get(), Some(Purpose::Inbound(_)));
+        if self.read_end && self.is_broken() && (self.reports_resets || is_inbound()) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         Poll::Ready(Ok(()))
