@@ -203,7 +203,7 @@ fn nodes_are_declared_like_everything_else_and_apply_waits_for_replicas() {
     let web =
         "kind: service\nname: web\nmode: { replicated: 2 }\ntemplate: { container: { image: \"IMAGE\" } }\n";
     let all = format!("{}---\n{paused}", web.replace("IMAGE", MIMIC_1));
-    let applied = ctl.say_to(&["apply", "-f", "-", "--wait"], &all);
+    let applied = ctl.say_to(&["apply", "-f", "-"], &all);
     assert_eq!(applied.code, 0, "{}", applied.all());
     let line = ["node", "ls", "--filter", "label=rack=r7", "--format", "{{.Hostname}} {{.Availability}}"];
     assert_eq!(ctl.ok(&line).expect("a line"), format!("{name} pause"));

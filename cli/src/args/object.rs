@@ -73,9 +73,12 @@ pub struct Apply {
     /// Say what would happen, and do nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Wait until the services of the files, and those that mount their values, are as declared and healthy
-    #[arg(long, conflicts_with = "dry_run")]
+    /// Wait until the services of the files, and those that mount their values, are ready (the default)
+    #[arg(long, conflicts_with_all = ["dry_run", "detach"])]
     pub wait: bool,
+    /// Return as soon as the cluster has accepted the changes
+    #[arg(long, short)]
+    pub detach: bool,
     /// Delete what has the label of --selector and is in none of the files, of these kinds (services, crons, networks and configs)
     #[arg(
         long,

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use model::{
@@ -15,7 +15,7 @@ use model::{
         ImagePin, Mode, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
         container::{ContainerSpec, PullPolicy},
         job::JobState,
-        task::{Health, Task, TaskState},
+        task::{Task, TaskState},
     },
     status::{ConditionType, Reason, ReasonCode},
 };
@@ -24,10 +24,6 @@ use crate::output::{event, progress::Line, rows};
 
 /// Failed tasks that are named: a few are enough to see the cause.
 const FAILURES_TOLD: usize = 3;
-
-/// A new service without a health check has to run so long. That shows a wrong command or a missing
-/// variable; the monitor time would be more than all the rest of most deployments.
-const FIRST_WATCH: Duration = Duration::from_millis(300);
 
 /// Names of nodes, and whether each is away: down, or without its engine for good.
 pub type Nodes = BTreeMap<NodeId, (String, bool)>;
@@ -117,8 +113,8 @@ impl Watched {
                 return Some(spec.update.monitor);
             }
 
-            let is_unchecked = job.is_none() && task.observed.health != Health::Healthy;
-            (expected.first && is_unchecked).then(|| spec.update.monitor.min(FIRST_WATCH))
+            let is_ready = job.is_none() && task.observed.is_healthy();
+            (expected.first && is_ready).then_some(spec.update.monitor)
         };
         let running =
             view.tasks.iter().filter(|task| task.is_active() && task.observed.state == TaskState::Running);

@@ -82,12 +82,13 @@ impl Site {
 
     fn create(&self, name: &str, replicas: usize, flags: &[&str]) {
         let count = replicas.to_string();
-        let mut args = vec!["service", "create", "--name", name, "--replicas", &count, "--quiet"];
+        let mut args = vec!["service", "create", "--name", name, "--replicas", &count, "--detach"];
         args.extend(flags);
         if !flags.iter().any(|flag| flag.starts_with("orch/")) {
             args.push(tests::image::MIMIC_1);
         }
-        self.cluster.ctl().ok(&args).expect("created and running");
+        self.cluster.ctl().ok(&args).expect("created");
+        self.cluster.ctl().ok(&["wait", "service", name]).expect("ready");
         self.cluster.wait_one_per_slot(name, replicas, PATIENCE).expect("running");
     }
 

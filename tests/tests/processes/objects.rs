@@ -83,7 +83,7 @@ life: 8h
 "#;
 
 fn apply(cluster: &Cluster, text: &str) -> String {
-    let said = cluster.ctl().say_to(&["apply", "-f", "-"], text);
+    let said = cluster.ctl().say_to(&["apply", "--detach", "-f", "-"], text);
     assert_eq!(said.code, 0, "{}", said.all());
     said.out
 }
@@ -137,7 +137,7 @@ fn what_get_prints_of_every_kind_can_be_applied_again_after_all_of_it_was_delete
     assert_eq!(gone.code, 0, "{}", gone.all());
     assert_eq!(ctl.ok(&["get", "networks", "-o", "name"]).expect("none"), "");
     assert_eq!(ctl.say(&["diff", "-f", &shown]).code, 1);
-    let back = ctl.say(&["apply", "-f", &shown]);
+    let back = ctl.say(&["apply", "--detach", "-f", &shown]);
     assert_eq!(back.code, 0, "{}", back.all());
     let same = ctl.say(&["diff", "-f", &wanted]);
     assert_eq!((same.code, &*same.out), (0, ""), "{}", same.all());
@@ -166,7 +166,7 @@ fn declarations_that_need_each_other_come_and_go_in_one_run() {
         }
     }
     let wrong = of_team.replace("\n        ", "\n---\n").replace("0 2 * * *", "nonsense");
-    let said = cluster.ctl().say_to(&["apply", "-f", "-"], &wrong);
+    let said = cluster.ctl().say_to(&["apply", "--detach", "-f", "-"], &wrong);
     assert_eq!((said.code, &*said.out), (2, ""), "{}", said.all());
 }
 
@@ -189,13 +189,15 @@ fn a_change_is_shown_before_it_is_made_and_what_is_left_over_goes_by_its_label_a
     }
     let ahead = ctl.ok(&["apply", "-f", &file, "--prune", "-l", "team=mx", "--dry-run"]).expect("a dry run");
     assert!(ahead.contains("cron/sync deleted") && ahead.contains("config/app unchecked"), "{ahead}");
-    let pruned = ctl.say(&["apply", "-f", &file, "--prune", "-l", "team=mx"]);
+    let pruned = ctl.say(&["apply", "--detach", "-f", &file, "--prune", "-l", "team=mx"]);
     assert_eq!(pruned.code, 5, "the config is in use still: {}", pruned.all());
     let names = |kind: &str| ctl.ok(&["get", kind, "-o", "name"]).expect("names");
     assert_eq!((&*names("crons"), &*names("secrets")), ("", "secret/db"), "{}", pruned.all());
 
-    let wrong =
-        ctl.say_to(&["apply", "-f", "-"], "kind: service\nname: web\nmode: { replicated: 9 }\nlabls: {}\n");
+    let wrong = ctl.say_to(
+        &["apply", "--detach", "-f", "-"],
+        "kind: service\nname: web\nmode: { replicated: 9 }\nlabls: {}\n",
+    );
     assert_eq!((wrong.code, wrong.err.contains("labls")), (2, true), "{}", wrong.all());
     let missing = ctl.say(&["get", "service", "nothing"]);
     assert_eq!((missing.code, missing.err.contains("nothing")), (1, true), "{}", missing.all());
@@ -211,7 +213,7 @@ fn a_change_is_shown_before_it_is_made_and_what_is_left_over_goes_by_its_label_a
     assert_eq!(ctl.ok(&events).expect("events"), "front created");
 
     let nobody = service.replace("replicated: 2", "replicated: 0");
-    let waited = ctl.say_to(&["apply", "-f", "-", "--wait"], &nobody);
+    let waited = ctl.say_to(&["apply", "-f", "-"], &nobody);
     assert_eq!((waited.code, &*waited.out), (0, "service/web changed"), "{}", waited.all());
 }
 
@@ -250,11 +252,12 @@ fn a_service_and_the_values_that_it_mounts_make_one_release() {
     apply(&cluster, &on_trial("one"));
     ctl.ok(&["deploy", "pause", "web"]).expect("paused");
     for files in [on_trial("two"), on_trial("two").replacen("team: mx", "team: mx, commit: b", 1)] {
-        let refused = ctl.say_to(&["apply", "-f", "-"], &files);
+        let refused = ctl.say_to(&["apply", "--detach", "-f", "-"], &files);
         assert!(refused.code == 5 && refused.err.contains("to every replica"), "{}", refused.all());
     }
 
-    let pruned = ctl.say_to(&["apply", "-f", "-", "--prune", "-l", "team=mx"], &files("renamed", "two", ""));
+    let pruned = ctl
+        .say_to(&["apply", "--detach", "-f", "-", "--prune", "-l", "team=mx"], &files("renamed", "two", ""));
     assert!(pruned.code == 0 && pruned.err.contains("config/app stays"), "{}", pruned.all());
 }
 
@@ -310,7 +313,10 @@ fn new_values_are_shown_with_what_they_change_and_applied_in_an_order_that_works
         let port = "ports: [{ published: 8443, target: 80, http: { tls: { secret: pem } } }]";
         format!("{}{port}\n---\nkind: secret\nname: pem\nvalue: {pem:?}\n", service("front", ""))
     };
-    assert_eq!(cluster.ctl().say_to(&["apply", "-f", "-"], &presenting("no certificate")).code, 2);
+    assert_eq!(
+        cluster.ctl().say_to(&["apply", "--detach", "-f", "-"], &presenting("no certificate")).code,
+        2
+    );
     let made = rcgen::generate_simple_self_signed(["front.example".to_owned()]).expect("made");
     apply(&cluster, &presenting(&(made.cert.pem() + &made.signing_key.serialize_pem())));
 }
@@ -383,7 +389,7 @@ fn prune_deletes_nothing_that_a_file_below_the_folder_declares_and_nothing_for_a
         apply(&cluster, &service(name, ""));
     }
     write(&folder, ".gitlab-ci.yml", "stages: [deploy]");
-    let prune = |path: &str| ctl.say(&["apply", "-f", path, "--prune", "-l", "team=mx"]);
+    let prune = |path: &str| ctl.say(&["apply", "--detach", "-f", path, "--prune", "-l", "team=mx"]);
     let same = prune(&folder.display().to_string());
     assert_eq!((same.code, same.out.matches(" unchanged").count()), (0, 3), "{}", same.all());
     let empty = prune(&write(cluster.dir(), "empty.yaml", "# nothing\n"));
@@ -404,7 +410,7 @@ fn share_ends_with_its_object_and_a_volume_in_use_keeps_its_owner() {
     let shared = ["service/web", "network/front", "secret/db", "config/app", "volume/data"];
     let unaddressed = ctl.say(&["share", "set", "secret/db"]);
     assert!(unaddressed.code == 2 && unaddressed.err.contains("--with"), "{unaddressed:?}");
-    let unaddressed = ctl.say_to(&["apply", "-f", "-"], "{ kind: share, name: secret/db }");
+    let unaddressed = ctl.say_to(&["apply", "--detach", "-f", "-"], "{ kind: share, name: secret/db }");
     assert!(unaddressed.code == 2 && unaddressed.all().contains("names no team"), "{unaddressed:?}");
     for name in shared {
         let said = ctl.say(&["share", "set", name, "--all-teams"]);
@@ -513,7 +519,7 @@ fn an_export_of_all_applies_to_an_empty_cluster_that_has_the_secrets_it_names() 
     assert!(export.code == 0 && export.all().contains("secret/db"), "{}", export.all());
 
     let empty = Cluster::start(Plan::loopback(1)).expect("a manager");
-    let refused = empty.ctl().say_to(&["apply", "-f", "-"], &export.out);
+    let refused = empty.ctl().say_to(&["apply", "--detach", "-f", "-"], &export.out);
     assert!(refused.code == 2 && refused.err.contains("secret/db"), "{}", refused.all());
     assert_eq!(empty.ctl().ok(&["get", "networks", "-o", "name"]).expect("none"), "");
     assert_eq!(empty.ctl().say_to(&["secret", "create", "db", "-"], "hunter2").code, 0);

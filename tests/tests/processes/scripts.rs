@@ -23,7 +23,13 @@ fn several_changes_are_all_made_though_nobody_reads_or_one_name_is_wrong() {
     for remove in [["network", "rm"], ["delete", "network"]] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        assert!(ctl.command(&["apply", "-f", &file]).stdout(writer).status().expect("it ran").success());
+        assert!(
+            ctl.command(&["apply", "--detach", "-f", &file])
+                .stdout(writer)
+                .status()
+                .expect("it ran")
+                .success()
+        );
         assert_eq!(ctl.say(&["diff", "-f", &file]).code, 0);
         let said = ctl.say(&[&remove[..], &["--json", "one", "nope", "two", "none", "six"]].concat());
         assert!(said.code == 1 && said.err.contains("nope") && said.err.contains("none"), "{said:?}");

@@ -258,7 +258,7 @@ fn what_is_printed_is_applied_unchanged_and_a_stack_of_crons_is_listed() {
     let applied = |name: &str, words: &[&str]| {
         let file = cluster.dir().join(name);
         std::fs::write(&file, ctl.command(words).output().expect("it runs").stdout).expect("written");
-        ctl.ok(&["apply", "-f", file.to_str().expect("text")]).expect("applied")
+        ctl.ok(&["apply", "--detach", "-f", file.to_str().expect("text")]).expect("applied")
     };
     let cron = ("dump", "x-orch: { schedule: '0 3 * * *' }, deploy: {}");
     ends(deploy(&cluster, &[cron], &[]), 0, "");
@@ -311,7 +311,7 @@ fn apply_and_delete_warn_as_the_commands_of_a_service_do() {
     let file = cluster.dir().join("web.json");
     std::fs::write(&file, declared.to_string()).expect("written");
     ends(
-        ctl.say(&["apply", "-f", file.to_str().expect("text")]),
+        ctl.say(&["apply", "--detach", "-f", file.to_str().expect("text")]),
         0,
         "brings its image app:2 to all replicas",
     );

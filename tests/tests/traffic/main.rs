@@ -61,7 +61,7 @@ impl Site {
     /// Creates a service and waits until it runs.
     fn create(&self, name: &str, replicas: usize, flags: &[&str]) {
         let count = replicas.to_string();
-        let mut args = vec!["service", "create", "--name", name, "--replicas", &count, "--quiet"];
+        let mut args = vec!["service", "create", "--name", name, "--replicas", &count, "--detach"];
         args.extend(flags);
         args.push(MIMIC_1);
         self.ok(&args);

@@ -63,6 +63,7 @@ async fn make_true(
     apply: Apply,
     done: &mut Vec<serde_json::Value>,
 ) -> Result<(), Failure> {
+    let waits = !apply.detach && !apply.dry_run;
     let documents = documents::load(&apply.files.files)?;
     if documents.is_empty() && apply.selector.is_some() {
         return Err(Failure::invalid(
@@ -94,7 +95,7 @@ async fn make_true(
         let change = match told {
             Ok(told) if apply.dry_run => told.change.as_str(),
             Ok(told) if told.change == "unchanged" => {
-                if apply.wait && kind.kind == "service" {
+                if waits && kind.kind == "service" {
                     // A command that is repeated has arrived no more than the first.
                     let (view, _) = wait::view(&client, document.name.clone()).await?;
                     if !view.conditions.is_ready() {
@@ -106,14 +107,14 @@ async fn make_true(
             Err(_) if apply.dry_run => "unchecked",
             _ => {
                 // A release of before says nothing of this change.
-                let before = if apply.wait && kind.kind == "service" {
+                let before = if waits && kind.kind == "service" {
                     let view = wait::view(&client, document.name.clone()).await.ok();
                     Some(view.map(|(view, _)| view.service))
                 } else {
                     None
                 };
                 let mut mounting = Vec::new();
-                if apply.wait {
+                if waits {
                     // Those of the files come by themselves.
                     let mut others = mounters(&client, kind, &document.name).await?;
                     others.retain(|name| {
@@ -177,7 +178,7 @@ async fn make_true(
     }
     // A command that is repeated has brought a value no further than the first.
     let is_repeated = |step: &&Step<'_>| !step.is_new() && has_value(&step.document.tree());
-    for step in steps.iter().filter(|_| apply.wait && !apply.dry_run).filter(is_repeated) {
+    for step in steps.iter().filter(|_| waits).filter(is_repeated) {
         let Some(item) = item(&client, step.kind, &step.document.name).await? else { continue };
         for name in item.versions.iter().flat_map(|version| &version.mounted_by) {
             let is_seen_to = awaited.iter().any(|(known, _)| known == name)
