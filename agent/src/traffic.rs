@@ -14,6 +14,7 @@ use std::{
 
 use agent_core::event::{Event, Part};
 use anyhow::{Context, Result, bail};
+use mesh::control::Disconnected;
 use mesh::control::{AgentFrame, MeshConfig, MeshFrame, ServiceStats, TaskStats};
 use model::{
     id::{NodeId, TaskId},
@@ -93,6 +94,7 @@ pub async fn keep(
         config: None,
         number: 0,
         seen: Vec::new(),
+        disconnected: Vec::new(),
         known: BTreeMap::new(),
         counting: Vec::new(),
         counted: None,
@@ -145,6 +147,8 @@ struct Keeper {
     number: u64,
     /// What was last told of replicas.
     seen: Vec<Seen>,
+    /// What was last told of containers with broken connections.
+    disconnected: Vec<Disconnected>,
     /// Since when each replica is known here.
     known: BTreeMap<TaskId, Instant>,
     /// Who waits for what was seen of all traffic.
@@ -260,7 +264,13 @@ impl Keeper {
                         _ => bail!("it closed the connection"),
                     },
                 },
-                _ = looks.tick() => frame::write(&mut writer, &AgentFrame::Stats).await?,
+                _ = looks.tick() => {
+                    frame::write(&mut writer, &AgentFrame::Stats).await?;
+                    // A proxy of another build may not know the question.
+                    if !self.outdated {
+                        frame::write(&mut writer, &AgentFrame::Disconnected).await?;
+                    }
+                }
                 _ = counts.tick() => frame::write(&mut writer, &AgentFrame::Counts).await?,
                 request = requests.recv() => match request {
                     Some(request) => self.say(request, requests, &mut writer).await?,
@@ -355,6 +365,11 @@ impl Keeper {
                 Event::MeshApplied { version }
             }
             MeshFrame::Drained { task } => Event::MeshDrained { task },
+            MeshFrame::Disconnected(found) if found == self.disconnected => return Ok(()),
+            MeshFrame::Disconnected(found) => {
+                self.disconnected.clone_from(&found);
+                Event::MeshDisconnected(found)
+            }
             MeshFrame::Stats(stats) => {
                 let seen = self.seen_now(&stats);
                 if seen == self.seen {
@@ -484,6 +499,7 @@ mod tests {
         let route = |service, tasks: &[u64]| {
             let endpoint = |task: &u64| Endpoint {
                 is_unheard: false,
+                attempt: 1,
                 listening: None,
                 task: TaskId(*task),
                 node: NodeId(1),

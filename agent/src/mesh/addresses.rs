@@ -4,13 +4,16 @@
 //! The asker's address decides what it may reach: only services of a network that it is in. Other nodes' containers are reached
 //! the same way, by their addresses.
 
+use std::net::Ipv4Addr;
 use std::{
     net::{IpAddr, SocketAddr, SocketAddrV4},
     sync::Arc,
     time::Duration,
 };
 
+use mesh::reconnects::{Caller, Server};
 use mesh::{Table, table::Target};
+use model::id::TaskId;
 use rpc::admission::Admission;
 use rustix::net::sockopt;
 use tokio::{
@@ -19,6 +22,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::reconnects::Tracked;
 use super::{
     ports::{MAX_CONNECTIONS, place},
     proxy::ProxyState,
@@ -107,15 +111,46 @@ async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
         if let Ok(backend) =
             super::dial::open_local(&proxy, own.task, own.address, meant.port(), asker.ip()).await
         {
-            tcp::join(socket, backend, &[]).await;
+            tcp::join(socket, backend, &[], &()).await;
         }
         return;
     }
     let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, Target::fixed(meant.port())));
-    let Some((backend, _ticket)) = tcp::reach(&proxy, find, asker, false).await else {
+    let reached = tcp::reach(&proxy, find, asker, false).await;
+    let ends = ends_of(&proxy.table.load(), source, meant, reached.as_ref().map(|(_, ticket)| ticket.task()));
+    let Some((backend, _ticket)) = reached else {
+        if let Some((caller, _)) = ends {
+            proxy.reconnects.lock().refused(caller);
+        }
         return socket::abort(&socket);
     };
-    tcp::join(socket, backend, &[]).await;
+    match ends {
+        Some((caller, Some(server))) => {
+            tcp::join(socket, backend, &[], &Tracked::new(&proxy, caller, server)).await
+        }
+        _ => tcp::join(socket, backend, &[], &()).await,
+    }
+}
+
+/// The container that has opened a connection to another service, and the `reached` one.
+fn ends_of(
+    table: &Table,
+    source: Ipv4Addr,
+    meant: SocketAddrV4,
+    reached: Option<TaskId>,
+) -> Option<(Caller, Option<Server>)> {
+    let (local, service) = (table.task_at(source)?, table.at_address(*meant.ip(), source)?);
+    let server = reached.and_then(|task| {
+        Some(Server {
+            task,
+            attempt: table.attempt_of(task)?,
+            node: service.replica(task)?.node,
+            port: meant.port(),
+        })
+    });
+    // Replicas of one service would replace each other without end.
+    (service.id != local.service)
+        .then_some((Caller { task: local.task, attempt: local.attempt, service: service.id }, server))
 }
 
 /// Where a connection was going before it was redirected.

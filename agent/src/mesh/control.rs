@@ -348,6 +348,7 @@ async fn handle(
             return Ok(());
         }
         AgentFrame::Stats => MeshFrame::Stats(applier.proxy.balancer().stats(applier.proxy.clock.now())),
+        AgentFrame::Disconnected => MeshFrame::Disconnected(super::reconnects::judge(&applier.proxy)),
         AgentFrame::Counts => {
             let balancer = applier.proxy.balancer();
             let (tasks, services) = (balancer.stats(applier.proxy.clock.now()), balancer.of_services());

@@ -23,6 +23,7 @@ use tokio::{
 };
 use tokio_util::either::Either;
 
+use super::duplex::Observer;
 use super::{
     gate::ConnPermit,
     peers::{
@@ -66,6 +67,14 @@ impl ConnGuard {
         match self {
             Self::Local(permit) => Either::Left(permit.cut()),
             Self::Remote(_) => Either::Right(std::future::pending()),
+        }
+    }
+}
+
+impl Observer for ConnGuard {
+    fn client_sent(&self) {
+        if let Self::Local(permit) = self {
+            permit.note_request();
         }
     }
 }

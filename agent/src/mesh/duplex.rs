@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::select;
+use futures_util::future::{Either, select};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -33,6 +33,28 @@ const LAST_ANSWER: Duration = Duration::from_secs(2);
 
 thread_local! {
     static BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH].into_boxed_slice());
+}
+
+/// Is told what happens on a connection.
+pub trait Observer: Sync {
+    /// The client has sent bytes.
+    fn client_sent(&self) {}
+    /// The server has closed or broken the connection before the client did. May be called again.
+    fn server_ended(&self, _error: Option<io::ErrorKind>) {}
+}
+
+impl Observer for () {}
+
+impl Observer for (&dyn Observer, &dyn Observer) {
+    fn client_sent(&self) {
+        self.0.client_sent();
+        self.1.client_sent();
+    }
+
+    fn server_ended(&self, error: Option<io::ErrorKind>) {
+        self.0.server_ended(error);
+        self.1.server_ended(error);
+    }
 }
 
 /// One direction.
@@ -68,11 +90,15 @@ struct Halves {
 ///
 /// # Errors
 /// One of them broke.
-pub async fn join_socket(client: &mut TcpStream, backend: &mut Transport) -> io::Result<()> {
+pub async fn join_socket(
+    client: &mut TcpStream,
+    backend: &mut Transport,
+    observer: &dyn Observer,
+) -> io::Result<()> {
     let mut halves = Halves::default();
     let is_socket = matches!(backend, Transport::Socket(_));
     let is_over = std::future::poll_fn(|cx| {
-        if halves.poll(cx, client, backend)?.is_ready() {
+        if halves.poll(cx, client, backend, observer)?.is_ready() {
             return Poll::Ready(io::Result::Ok(true));
         }
         let Halves { there, back, .. } = &halves;
@@ -82,9 +108,13 @@ pub async fn join_socket(client: &mut TcpStream, backend: &mut Transport) -> io:
     .await?;
     match backend {
         Transport::Socket(backend) if !is_over => {
-            let forth = pin!(splice_half(&halves.there, client, backend));
-            let aback = pin!(splice_half(&halves.back, backend, client));
-            let (first, other) = select(forth, aback).await.factor_first();
+            let forth = pin!(splice_half(&halves.there, client, backend, observer));
+            let aback = pin!(splice_half(&halves.back, backend, client, &()));
+            let ended = select(forth, aback).await;
+            if matches!(ended, Either::Right(_) | Either::Left((Ok(Forwarded::Refused), _))) {
+                observer.server_ended(None);
+            }
+            let (first, other) = ended.factor_first();
             match first? {
                 Forwarded::All => other.await.map(drop),
                 Forwarded::Refused => Box::pin(timeout(LAST_ANSWER, other)).await?.map(drop),
@@ -98,31 +128,52 @@ pub async fn join_socket(client: &mut TcpStream, backend: &mut Transport) -> io:
 ///
 /// # Errors
 /// One of them broke.
-pub async fn join<A, B>(one: &mut A, other: &mut B) -> io::Result<()>
+pub async fn join<A, B>(client: &mut A, server: &mut B, observer: &dyn Observer) -> io::Result<()>
 where
     A: AsyncRead + AsyncWrite + Unpin,
     B: AsyncRead + AsyncWrite + Unpin,
 {
     let mut halves = Halves::default();
-    std::future::poll_fn(|cx| halves.poll(cx, one, other)).await
+    std::future::poll_fn(|cx| halves.poll(cx, client, server, observer)).await
 }
 
-async fn splice_half(half: &Half, from: &TcpStream, to: &TcpStream) -> io::Result<Forwarded> {
+async fn splice_half(
+    half: &Half,
+    from: &TcpStream,
+    to: &TcpStream,
+    observer: &dyn Observer,
+) -> io::Result<Forwarded> {
     match half.state {
         State::Closed => Ok(Forwarded::All),
         State::Refused => Ok(Forwarded::Refused),
-        State::Moving | State::Closing => splice::forward(from, to).await,
+        State::Moving | State::Closing => splice::forward(from, to, || observer.client_sent()).await,
     }
 }
 
 impl Halves {
-    fn poll<A, B>(&mut self, cx: &mut Context<'_>, one: &mut A, other: &mut B) -> Poll<io::Result<()>>
+    fn poll<A, B>(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut A,
+        server: &mut B,
+        observer: &dyn Observer,
+    ) -> Poll<io::Result<()>>
     where
         A: AsyncRead + AsyncWrite + Unpin,
         B: AsyncRead + AsyncWrite + Unpin,
     {
-        let forth = self.there.poll(cx, one, other)?;
-        let aback = self.back.poll(cx, other, one)?;
+        let sent = self.there.moved;
+        let forth = self.there.poll(cx, client, server)?;
+        if self.there.moved != sent {
+            observer.client_sent();
+        }
+        let aback = self.back.poll(cx, server, client);
+        let error = if let Poll::Ready(Err(error)) = &aback { Some(error.kind()) } else { None };
+        let has_ended = error.is_some() || matches!(self.back.state, State::Closing | State::Closed);
+        if self.there.state == State::Refused || (has_ended && self.there.state == State::Moving) {
+            observer.server_ended(error);
+        }
+        let aback = aback?;
         if forth.is_ready() && aback.is_ready() {
             return Poll::Ready(Ok(()));
         }
@@ -247,7 +298,7 @@ mod tests {
         let (backend, mut echo) = pair().await;
         let mut backend = Transport::Socket(backend);
         let sent: Vec<u8> = (0..length).map(|index| (index % 251) as u8).collect();
-        let carried = async { join_socket(&mut client, &mut backend).await.unwrap() };
+        let carried = async { join_socket(&mut client, &mut backend, &()).await.unwrap() };
         let echoed = async {
             let mut all = Vec::new();
             echo.read_to_end(&mut all).await.unwrap();
@@ -276,7 +327,7 @@ mod tests {
             let (mut outside, mut client) = pair().await;
             let (backend, mut server) = pair().await;
             let carried =
-                async move { drop(join_socket(&mut client, &mut Transport::Socket(backend)).await) };
+                async move { drop(join_socket(&mut client, &mut Transport::Socket(backend), &()).await) };
             let refused = async move {
                 server.read_exact(&mut vec![0; read_first as usize]).await.unwrap();
                 // A socket that is closed with unread bytes resets its connection.
@@ -301,7 +352,7 @@ mod tests {
         rustix::net::send(&outside, b"!", rustix::net::SendFlags::OOB).unwrap();
         outside.write_all(b"after").await.unwrap();
         outside.shutdown().await.unwrap();
-        splice::forward(&client, &backend).await.unwrap();
+        splice::forward(&client, &backend, || {}).await.unwrap();
         let mut all = String::new();
         server.read_to_string(&mut all).await.unwrap();
         assert_eq!(all, "before after");

@@ -1,6 +1,7 @@
 //! The way to this node's own tasks, shared by all connections: what it decides is decided in [`mesh::gate`], and who waits for a drain
 //! is told here.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -21,6 +22,8 @@ struct Shared {
     waiting: BTreeMap<TaskId, Vec<oneshot::Sender<()>>>,
     /// Ends what is open to a task.
     cuts: BTreeMap<TaskId, CancellationToken>,
+    /// Whether a client has connected to a task, or sent it anything, since that was last asked.
+    active: BTreeMap<TaskId, Arc<AtomicBool>>,
     /// What cuts each drain when its time is over.
     timers: Vec<(TaskId, AbortOnDropHandle<()>)>,
 }
@@ -31,9 +34,18 @@ pub struct ConnPermit {
     gates: Gates,
     task: TaskId,
     cut: CancellationToken,
+    active: Arc<AtomicBool>,
 }
 
 impl ConnPermit {
+    /// Notes that the client has sent something.
+    pub fn note_request(&self) {
+        // Threads share the flag's cache line for as long as nobody writes to it.
+        if !self.active.load(Ordering::Relaxed) {
+            self.active.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Waits until the connection has to end, whatever it carries.
     pub fn cut(&self) -> impl Future<Output = ()> + use<> {
         self.cut.clone().cancelled_owned()
@@ -45,7 +57,20 @@ impl Gates {
     pub fn pass(&self, task: TaskId) -> Option<ConnPermit> {
         let mut shared = self.lock();
         let cut = shared.gates.pass(task).then(|| shared.cuts.entry(task).or_default().clone())?;
-        Some(ConnPermit { gates: self.clone(), task, cut })
+        let active = shared.active.entry(task).or_default().clone();
+        active.store(true, Ordering::Relaxed);
+        Some(ConnPermit { gates: self.clone(), task, cut, active })
+    }
+
+    /// The tasks that have had clients since the last call.
+    pub fn take_active(&self) -> BTreeSet<TaskId> {
+        let shared = self.lock();
+        shared
+            .active
+            .iter()
+            .filter(|(_, it)| it.swap(false, Ordering::Relaxed))
+            .map(|(task, _)| *task)
+            .collect()
     }
 
     /// Ends what is still open to a task, unless it is wanted again by now.
@@ -89,7 +114,8 @@ impl Gates {
         let mut shared = self.lock();
         shared.gates.retain(locals);
         shared.timers.retain(|(task, timer)| !locals.contains(task) && !timer.is_finished());
-        let Shared { gates, cuts, .. } = &mut *shared;
+        let Shared { gates, cuts, active, .. } = &mut *shared;
+        active.retain(|task, _| locals.contains(task));
         cuts.retain(|task, _| gates.knows(*task));
     }
 

@@ -9,7 +9,8 @@
 //! connections share), `ports` (listeners) and `claims` (who else has them),
 //! `workers` (threads), `tcp` and `http` (what a listener accepts), `dial`, `gate` and `duplex`
 //! (towards a container), `peers` (other nodes), `dns` (names), `addresses` (services by their own
-//! address), `access` (the log of requests), `user` (whose process it is).
+//! address), `reconnects` (dead connection pools), `access` (the log of requests),
+//! `user` (whose process it is).
 
 mod access;
 mod addresses;
@@ -29,6 +30,7 @@ mod predecessor;
 mod process;
 mod proxy;
 mod random;
+mod reconnects;
 mod socket;
 mod sockets;
 mod splice;

@@ -23,6 +23,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use super::reconnects::Tracker;
 use super::{
     dial::{self, Backend},
     gate::Gates,
@@ -47,6 +48,8 @@ pub struct ProxyState {
     pub table: ArcSwap<Table>,
     /// The way to this node's tasks.
     pub gates: Gates,
+    /// The connections of this node's containers to services.
+    pub reconnects: Tracker,
     /// The process that served before, until it ends.
     pub predecessor: Predecessor,
     /// What is listened on.
@@ -90,6 +93,7 @@ impl ProxyState {
             node,
             table: ArcSwap::default(),
             gates: Gates::default(),
+            reconnects: Tracker::default(),
             predecessor: Predecessor::default(),
             sockets: Sockets::default(),
             peers: Peers::default(),

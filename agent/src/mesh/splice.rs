@@ -24,7 +24,7 @@ pub enum Forwarded {
 ///
 /// # Errors
 /// `from` broke.
-pub async fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<Forwarded> {
+pub async fn forward(from: &TcpStream, to: &TcpStream, on_data: impl Fn()) -> io::Result<Forwarded> {
     let (outlet, inlet) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
     // A smaller pipe only takes more turns.
     let size = fcntl_setpipe_size(&inlet, PIPE).unwrap_or(64 * 1024);
@@ -33,6 +33,7 @@ pub async fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<Forwarded> 
         if held == 0 {
             break;
         }
+        on_data();
         while held > 0 {
             let Ok(taken) = empty(&outlet, to, held).await else { return Ok(Forwarded::Refused) };
             held -= taken;

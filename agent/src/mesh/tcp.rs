@@ -12,6 +12,7 @@ use mesh::{
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 
 use super::dial::Transport;
+use super::duplex::Observer;
 use super::{
     dial::{Backend, CONNECT},
     duplex,
@@ -38,17 +39,18 @@ pub async fn serve(
         Port::Http(_) => None,
     };
     let Some((backend, _ticket)) = reach(proxy, find, client, true).await else { return };
-    join(socket, backend, &head).await;
+    join(socket, backend, &head, &()).await;
 }
 
 /// Carries a connection to a backend, which gets `head` first. A reset at one end resets the other.
-pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8]) {
+pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8], observer: &dyn Observer) {
     if let Transport::Peer(stream) = &mut backend.transport {
         stream.report_resets();
     }
+    let observers: (&dyn Observer, &dyn Observer) = (&backend.guard, observer);
     let is_broken = backend.transport.write_all(head).await.is_err()
         || tokio::select! {
-            ended = duplex::join_socket(&mut socket, &mut backend.transport) => ended.is_err(),
+            ended = duplex::join_socket(&mut socket, &mut backend.transport, &observers) => ended.is_err(),
             () = backend.guard.cut() => false,
         };
     if is_broken {

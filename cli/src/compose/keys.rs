@@ -84,7 +84,4 @@ pub(super) const UNSUPPORTED_ITEM: Keys = &[
 pub(super) const IGNORED_PORT: Keys = &[("name", "ports have no names")];
 
 /// Keys of an entry in `depends_on` that have no effect.
-pub(super) const IGNORED_DEPENDENCY: Keys = &[
-    ("restart", "services find each other again by their names"),
-    ("required", "services that are left out are not waited for"),
-];
+pub(super) const IGNORED_DEPENDENCY: Keys = &[("required", "services that are left out are not waited for")];

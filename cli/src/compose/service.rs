@@ -537,6 +537,9 @@ fn needs(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known, said:
                 let mut settings = Section::new(&path, settings, notes);
                 let conditions = ["service_started", "service_healthy", "service_completed_successfully"];
                 settings.choice("condition", &conditions.map(|word| (word, word)));
+                if settings.flag("restart") == Some(true) && known.services.contains(&name) {
+                    spec.restart_with.push(known.scoped(&name));
+                }
                 settings.ignore(keys::IGNORED_DEPENDENCY);
                 settings.finish();
                 wanted.push(name);

@@ -29,6 +29,7 @@ pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems)
     if let Some(names) = &flags.needs {
         let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
         spec.needs = names.map(str::to_owned).collect();
+        spec.restart_with.retain(|name| spec.needs.contains(name));
     }
     container(flags, &mut spec.template.container, problems);
     failover(flags, &mut spec.failover, problems);

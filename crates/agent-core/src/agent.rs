@@ -210,6 +210,7 @@ impl Agent {
             Event::Problems { of, problems } => self.note_problems(of, problems),
             Event::MeshApplied { version } => self.mesh_applied(version),
             Event::MeshSaw(seen) => self.mesh_saw(seen),
+            Event::MeshDisconnected(found) => self.mesh_disconnected(found),
             Event::MeshCounted { span, services } => self.mesh_counted(span, services),
             Event::MeshDrained { task } => self.mesh_drained(task),
             Event::Probed { probe, answer } => self.probed(probe, Some(answer), now),

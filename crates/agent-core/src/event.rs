@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use mesh::control::Disconnected;
 use model::{
     id::TaskId,
     node::{
@@ -85,6 +86,8 @@ pub enum Event {
     },
     /// What the mesh saw of replicas that are new or failed it, when that has changed; counted since it began.
     MeshSaw(Vec<Seen>),
+    /// All containers that have not replaced their broken connections, when that has changed.
+    MeshDisconnected(Vec<Disconnected>),
     /// Requests that the mesh took for services.
     MeshCounted {
         /// Over how long.

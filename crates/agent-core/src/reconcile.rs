@@ -164,9 +164,10 @@ fn switch(task: &Task, id: &str, container: &Container, now: Instant) -> Option<
     Some(paused(task, Call::Switch { container: id.to_owned(), to_standby }, now))
 }
 
-/// What is done for a container that is not ready, again and again until it is.
+/// What is done for a container that is not ready or has lost its connections, again and again until that ends.
 fn remedy(task: &Task, id: &str, container: &Container, now: Instant) -> Option<Step> {
-    task.remedy().filter(|_| container.fitness().0 == Health::Unready)?;
+    task.remedy()
+        .filter(|_| container.fitness().0 == Health::Unready || task.observed.has_lost_connections())?;
     Some(match container.remedied.map(|at| at + REMEDY_PAUSE).filter(|at| *at > now) {
         Some(at) => Step::Wait(at),
         None => Step::Do(Call::Remedy { container: id.to_owned() }),

@@ -688,7 +688,9 @@ impl Task {
         let (id, (health, why), image) = (id.clone(), container.fitness(), container.image.clone());
         let ports = container.ports.clone();
         let listening = container.listening.as_ref().and_then(|listening| listening.reported());
-        let hook_failure = container.hook_failure.clone();
+        let is_well = matches!(health, Health::None | Health::Healthy);
+        let lost = traffic.lost_connections(self.id, self.attempt).filter(|_| is_well);
+        let (why, hook_failure) = (why.and(lost.clone()), container.hook_failure.clone());
         let addresses = self
             .assignment
             .as_ref()
@@ -708,12 +710,11 @@ impl Task {
         let matters = || self.spec().is_some_and(|spec| spec.lease.is_some() || spec.writes_data());
         self.unsaved |= self.observed.container != id && (matters() || self.is_made_once());
         let observed = &mut self.observed;
-        if !why.is_empty() || !matches!(observed.health, Health::None | Health::Healthy) {
+        if !why.is_empty() || !observed.is_healthy() || observed.has_lost_connections() {
             observed.message.clone_from(&why);
         }
-        let is_well = matches!(health, Health::None | Health::Healthy);
         if !hook_failure.is_empty() && is_well {
-            observed.message = hook_failure;
+            observed.message = hook_failure.and(lost);
         }
         observed.attempt = self.attempt;
         observed.container = id;

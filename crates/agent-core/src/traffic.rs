@@ -26,6 +26,7 @@ use model::{
     },
 };
 
+use mesh::control::Disconnected;
 use model::{message, status::Message};
 use planted::Bug;
 
@@ -88,6 +89,8 @@ pub(crate) struct Traffic {
     /// Where this node's mesh listens for others; fixed by the configuration.
     listen: Option<String>,
     problems: BTreeMap<Part, Vec<Message>>,
+    /// Containers that have not replaced their broken connections.
+    disconnected: Vec<Disconnected>,
 }
 
 impl Traffic {
@@ -123,6 +126,12 @@ impl Traffic {
             Some((tls.secret()?.to_owned(), tls.version))
         };
         routes.flat_map(|route| &route.ports).filter_map(of_port).collect()
+    }
+
+    /// The report that a container has not replaced its broken connections.
+    pub(crate) fn lost_connections(&self, task: TaskId, attempt: u32) -> Option<Message> {
+        let found = self.disconnected.iter().find(|it| (it.task, it.attempt) == (task, attempt))?;
+        Some(message!(ConnectionsLost { service: found.service }))
     }
 
     /// Whether the managers have said in this session what is served.
@@ -261,6 +270,11 @@ impl Agent {
         }
     }
 
+    pub(crate) fn mesh_disconnected(&mut self, found: Vec<Disconnected>) {
+        self.dirty.extend(found.iter().chain(&self.traffic.disconnected).map(|it| it.task));
+        self.traffic.disconnected = found;
+    }
+
     /// What nobody hears is not told later: curves have a gap there.
     pub(crate) fn mesh_counted(&mut self, span: Duration, services: Vec<ServiceCounts>) {
         if self.session.open().is_some() {
@@ -393,6 +407,7 @@ impl Agent {
                 service: task.service,
                 address: container.addresses.first()?.1,
                 unready,
+                attempt: container.attempt,
             })
         };
         self.tasks.iter().filter(stays).filter_map(reached).collect()

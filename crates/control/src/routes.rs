@@ -28,6 +28,7 @@ use model::{
 };
 use store::Store;
 
+use crate::reconcile::reconnect;
 use crate::{certificates, failover, reconcile::slot::node_of};
 
 /// Slots of a service whose host names are kept for them; each costs a look at all nodes.
@@ -63,7 +64,9 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
                 },
                 hostname: hostname(store, service, task).unwrap_or_default(),
                 is_unheard,
-                listening: task.observed.listening.clone(),
+                // The container may have opened further ports since its node was last heard.
+                listening: task.observed.listening.clone().filter(|_| !is_unheard),
+                attempt: task.observed.attempt,
             })
         })
         .collect();
@@ -198,6 +201,12 @@ pub fn out_of_rotation(store: &Store, task: &Task) -> Option<Message> {
     };
     if !node.has_current_reports() && store.replicas_of_service(task.service).any(serves) {
         return Some(message!(EndpointWithoutEngine { node: node.facts.hostname }));
+    }
+    // One that stays needs its clients: only they make it reconnect.
+    let is_broken = store.service(task.service).is_some_and(|it| reconnect::is_broken(store, it, task));
+    let works = |other: &Task| !other.observed.has_lost_connections() && serves(other);
+    if is_broken && store.replicas_of_service(task.service).any(works) {
+        return Some(task.observed.message.clone());
     }
     if store.service(task.service).is_some_and(|service| failover::is_filling(store, service)) {
         return Some(message!(EndpointRestoring));

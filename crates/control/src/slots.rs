@@ -16,6 +16,7 @@ use planted::Bug;
 use store::Store;
 
 use crate::reconcile::lost;
+use crate::reconcile::reconnect;
 use crate::{
     enforce, order,
     pass::{Key, Pass},
@@ -133,7 +134,10 @@ pub(crate) fn confirmed(
 
 /// Whether a task should be replaced when the budget allows it.
 pub(crate) fn wants_to_move(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
-    task.moves || is_outdated(pass, service, task) || enforce::must_leave(pass.store, service, task).is_some()
+    task.moves
+        || is_outdated(pass, service, task)
+        || enforce::must_leave(pass.store, service, task).is_some()
+        || reconnect::reason(pass.store, service, task).is_some()
 }
 
 /// Whether a task carries another template than its slot should. While a rollout is paused, or waits for its canaries, the

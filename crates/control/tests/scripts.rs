@@ -462,6 +462,12 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             }
             world.report(task, |observed| observed.storage = Some(Box::new(storage)));
         }
+        // Its node reports that it has not reconnected to a service, or that it has.
+        ["disconnected", task, to @ ..] => {
+            let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
+            let lost = to.first().map(|service| message!(ConnectionsLost { service }));
+            world.report(task, |observed| observed.message = lost.into());
+        }
         ["slot-data", task] => {
             let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
             writeln!(output, "  {:?}", slot_data(world, task)).expect("text");
@@ -699,6 +705,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             spec.template.container.probes.readiness = Some(model::service::probe::Probe::of(check));
         }
         "needs" => spec.needs = value.split(',').map(Into::into).collect(),
+        "restart-with" => spec.restart_with = vec![value.into()],
         "standby" => spec.update.standby = Some(duration(value, at)),
         "monitor" => spec.update.monitor = duration(value, at),
         "restart-delay" => spec.template.restart.delay = duration(value, at),

@@ -133,6 +133,7 @@ fn tree_of(spec: &ServiceSpec) -> Value {
         fields.entry("job").or_insert(Value::Null);
         fields.entry("connections").or_insert(0.into());
         fields.entry("needs").or_insert_with(|| Value::Array(Vec::new()));
+        fields.entry("restart_with").or_insert_with(|| Value::Array(Vec::new()));
         fields.entry("aliases").or_insert_with(|| json!({}));
         fields.entry("failover").or_insert(Value::Null);
         fields.entry("movable").or_insert(false.into());

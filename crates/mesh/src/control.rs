@@ -36,6 +36,9 @@ pub struct LocalTask {
     /// there is no manager to take it out of the routes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unready: bool,
+    /// The number of its container.
+    #[serde(default)]
+    pub attempt: u32,
 }
 
 /// Everything that a mesh process is to do.
@@ -90,6 +93,8 @@ pub enum AgentFrame {
     Stats,
     /// Answered by [`MeshFrame::Counts`].
     Counts,
+    /// Answered by [`MeshFrame::Disconnected`]. The proxy judges its connections at each of these.
+    Disconnected,
 }
 
 /// Mesh to agent.
@@ -131,6 +136,19 @@ pub enum MeshFrame {
         /// By service.
         services: Vec<ServiceStats>,
     },
+    /// This node's containers that have not replaced their broken connections.
+    Disconnected(Vec<Disconnected>),
+}
+
+/// A container that has had clients since its connections to a service were cut, and has opened no new one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disconnected {
+    /// The container's task.
+    pub task: TaskId,
+    /// The number of the container.
+    pub attempt: u32,
+    /// The name of the service.
+    pub service: String,
 }
 
 /// What of one endpoint's traffic this node has seen, as the sender.

@@ -65,6 +65,12 @@ pub struct Table {
     /// What authorities that issue certificates look for, by token.
     challenges: BTreeMap<String, String>,
     by_id: BTreeMap<ServiceId, Arc<Service>>,
+    /// The attempts of those endpoints that have been restarted.
+    attempts: BTreeMap<TaskId, u32>,
+    /// The open ports of the services that do not listen on all.
+    open_ports: BTreeMap<ServiceId, BTreeSet<u16>>,
+    /// This node's tasks, by the first address of their containers.
+    by_address: BTreeMap<Ipv4Addr, TaskId>,
     locals: BTreeMap<TaskId, LocalTask>,
     /// Those of them that the managers' table has in rotation, and that are
     /// [`unready`](LocalTask::unready).
@@ -221,6 +227,7 @@ impl Table {
             outbound: config.table.outbound || config.listen.is_none(),
             locals: config.locals.iter().map(|local| (local.task, local.clone())).collect(),
             networks: config.table.networks.iter().map(Network::new).collect(),
+            by_address: config.locals.iter().map(|local| (local.address, local.task)).collect(),
             members: config
                 .members
                 .iter()
@@ -285,6 +292,33 @@ impl Table {
     /// The container of one of this node's tasks, if it takes traffic.
     pub fn local(&self, task: TaskId) -> Option<&LocalTask> {
         self.locals.get(&task).filter(|local| !local.unready)
+    }
+
+    /// This node's task whose container has that address.
+    pub fn task_at(&self, address: Ipv4Addr) -> Option<&LocalTask> {
+        let mut all = self.members.get(&address).into_iter().flatten().chain([&address]);
+        self.locals.get(all.find_map(|own| self.by_address.get(own))?)
+    }
+
+    /// The number of the container of one of this node's tasks, ready or not.
+    pub fn local_attempt(&self, task: TaskId) -> Option<u32> {
+        self.locals.get(&task).map(|local| local.attempt)
+    }
+
+    /// The number of the container of a task that takes traffic.
+    pub fn attempt_of(&self, task: TaskId) -> Option<u32> {
+        self.endpoints.contains(&task).then(|| self.attempts.get(&task).copied().unwrap_or(1))
+    }
+
+    /// A service that has a route.
+    pub fn service(&self, id: ServiceId) -> Option<&Service> {
+        self.by_id.get(&id).map(Arc::as_ref)
+    }
+
+    /// Whether a replica of the service is known to take traffic, and may listen on the port.
+    pub fn accepts(&self, service: &Service, port: u16) -> bool {
+        service.endpoints.iter().any(|replica| !self.unheard.contains(&replica.node))
+            && self.open_ports.get(&service.id).is_none_or(|open| open.contains(&port))
     }
 
     /// Whether a service exists, and no replica of it takes traffic on another node than this.
@@ -379,6 +413,9 @@ impl Table {
     fn add(&mut self, route: &ServiceRoute, ingress: bool, seals: Seals<'_>, problems: &mut Vec<String>) {
         let service = Arc::new(Service::new(route, seals));
         self.by_id.insert(service.id, service.clone());
+        self.open_ports.extend(route.open_ports().map(|ports| (service.id, ports)));
+        self.attempts
+            .extend(route.endpoints.iter().filter(|it| it.attempt > 1).map(|it| (it.task, it.attempt)));
         self.endpoints.extend(route.endpoints.iter().map(|endpoint| endpoint.task));
         self.unheard.extend(route.endpoints.iter().filter(|it| it.is_unheard).map(|endpoint| endpoint.node));
         if let Some(ramp) = route.ports.iter().filter_map(|port| Some(port.http.as_ref()?.slow_start)).max() {

@@ -383,6 +383,7 @@ impl Workload {
             failover: None,
             movable: false,
             lost_after: None,
+            restart_with: Vec::new(),
             external_volumes: Default::default(),
             needs: if self.tags.is_multiple_of(7) { vec![EXTERNAL.to_owned()] } else { Vec::new() },
             name: name.to_owned(),

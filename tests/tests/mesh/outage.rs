@@ -87,6 +87,7 @@ impl Site {
 fn endpoint(task: u64, node: u64) -> Endpoint {
     Endpoint {
         is_unheard: false,
+        attempt: 1,
         listening: None,
         task: TaskId(task),
         node: NodeId(node),

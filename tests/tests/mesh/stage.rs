@@ -199,6 +199,7 @@ pub fn address_of(task: u64) -> Ipv4Addr {
 pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
     let endpoint = |task: &u64| Endpoint {
         is_unheard: false,
+        attempt: 1,
         listening: None,
         task: TaskId(*task),
         node: NodeId(1),
@@ -216,6 +217,7 @@ pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
     };
     let table = RouteTable { ingress: true, services: vec![service], ..RouteTable::default() };
     let locals = tasks.iter().map(|task| LocalTask {
+        attempt: 1,
         unready: false,
         task: TaskId(*task),
         service: ServiceId(1),

@@ -238,7 +238,7 @@ impl ReplicaConn {
         if self.transport.write_all(&early).await.is_ok() {
             tokio::select! {
                 // A broken connection is its two ends' business: both see it closed.
-                _ = duplex::join(&mut client.stream, &mut self.transport) => {}
+                _ = duplex::join(&mut client.stream, &mut self.transport, &()) => {}
                 () = guard.cut() => {}
             }
         }

@@ -50,6 +50,9 @@ pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: Nod
         Some(()) = OptionFuture::from(watched) => Some(SILENT.to_owned()),
     };
     proxy.peers.remove(&conn);
+    if ended.is_some() {
+        proxy.reconnects.lock().outage(node, proxy.clock.now());
+    }
     if ended.as_deref() == Some(SILENT) {
         proxy.peers.fell_silent(node);
     }
@@ -86,7 +89,7 @@ async fn carry(proxy: &ProxyState, task: TaskId, port: u16, client: IpAddr, stre
             stream.set_purpose(Purpose::Inbound(service));
             if answer(stream, Answer::Open).await.is_ok() {
                 tokio::select! {
-                    ended = duplex::join(stream, &mut backend.transport) => if ended.is_err() {
+                    ended = duplex::join(stream, &mut backend.transport, &backend.guard) => if ended.is_err() {
                         backend.transport.abort();
                     },
                     () = backend.guard.cut() => {}

@@ -253,6 +253,7 @@ fn with_later_changes(before: &ServiceSpec, sent: &ServiceSpec, now: &ServiceSpe
         ports: pick(all.map(|it| &it.ports)).clone(),
         connections: pick(all.map(|it| it.connections)),
         needs: pick(all.map(|it| &it.needs)).clone(),
+        restart_with: pick(all.map(|it| &it.restart_with)).clone(),
         aliases: pick(all.map(|it| &it.aliases)).clone(),
         failover: pick(all.map(|it| &it.failover)).clone(),
         movable: pick(all.map(|it| it.movable)),

@@ -11,6 +11,7 @@ pub(crate) mod global;
 pub(crate) mod job;
 pub(crate) mod lost;
 pub(crate) mod reap;
+pub(crate) mod reconnect;
 pub(crate) mod replicated;
 pub(crate) mod restart;
 pub(crate) mod slot;

@@ -56,6 +56,7 @@ use model::{
 use planted::Bug;
 
 use self::state::{Blocker, Participation, SlotState};
+use crate::reconcile::reconnect;
 use crate::{
     claims, enforce, home,
     home::Home,
@@ -382,12 +383,18 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
         let yields = !is_last && yields(pass, service, standing);
         (serving, is_coming) = (serving - usize::from(yields && standing.seen.healthy), is_coming || yields);
         let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields;
-        let successor = standing.stays.filter(|_| succeeded && leaves.is_none() && !old.moves);
+        let successor = standing
+            .stays
+            .filter(|new| succeeded && leaves.is_none() && !old.moves && new.template != old.template);
         if successor.is_some_and(|successor| standby::park(pass, service, old, successor)) {
             continue;
         }
         if succeeded || overdue || idle || nowhere {
-            pass.stop_beside(old, standing.stays, leaves.unwrap_or_else(|| replaced_reason(service, old)));
+            pass.stop_beside(
+                old,
+                standing.stays,
+                leaves.unwrap_or_else(|| replaced_reason(pass, service, old)),
+            );
         }
     }
 }
@@ -485,7 +492,7 @@ fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, star
         return;
     }
     let reason =
-        enforce::must_leave(pass.store, service, old).unwrap_or_else(|| replaced_reason(service, old));
+        enforce::must_leave(pass.store, service, old).unwrap_or_else(|| replaced_reason(pass, service, old));
     pass.stop(old, reason);
     claims::note_stop(pass, service, old);
     if old.node.is_none() {
@@ -494,7 +501,12 @@ fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, star
     }
 }
 
-fn replaced_reason(service: &Service, old: &Task) -> Message {
+fn replaced_reason(pass: &Pass<'_>, service: &Service, old: &Task) -> Message {
+    if let Some(why) =
+        reconnect::reason(pass.store, service, old).filter(|_| !slots::is_outdated(pass, service, old))
+    {
+        return why;
+    }
     if old.moves && old.template == service.template {
         return message!(Moved);
     }

@@ -24,6 +24,7 @@ use super::{
     takes_new,
 };
 use crate::reconcile::lost;
+use crate::reconcile::reconnect;
 use crate::{
     enforce, order,
     pass::Pass,
@@ -803,6 +804,7 @@ fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)
     // What is only better off elsewhere stays until it is there.
     service.spec.update.order == UpdateOrder::Auto
         && !old.moves
+        && (new.template != old.template || !reconnect::is_broken(pass.store, service, old))
         && match fits_nowhere(new) {
             true => {
                 node_of(pass.store, old).is_some_and(|node| room::fits_in_their_place(pass, service, node))

@@ -376,6 +376,7 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<Message> 
             Some(message!(NotStarted).because(cause(task)))
         }
         (TaskState::Running, _) if failover::is_filling(store, service) => Some(message!(ReadingBackup)),
+        _ if task.observed.has_lost_connections() => Some(cause(task)),
         _ if let Some(fault) = slots::fault_beside_old(store, service, task) => {
             Some(message!(GivenUpBesidePrevious).because(fault))
         }

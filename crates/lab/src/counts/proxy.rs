@@ -149,6 +149,9 @@ fn config(published: u16, target: u16, port: HttpPort) -> MeshConfig {
         addresses: Vec::new(),
         ports: vec![IngressPort { published, target, http: Some(port), proxy_protocol: false }],
         endpoints: vec![Endpoint {
+            attempt: 1,
+            is_unheard: false,
+            listening: None,
             task,
             node: NodeId(1),
             addresses: Vec::new(),
@@ -159,8 +162,14 @@ fn config(published: u16, target: u16, port: HttpPort) -> MeshConfig {
     };
     MeshConfig {
         table: RouteTable { ingress: true, services: vec![service], ..RouteTable::default() },
-        locals: [LocalTask { task, service: ServiceId(1), address: Ipv4Addr::LOCALHOST, unready: false }]
-            .into(),
+        locals: [LocalTask {
+            task,
+            service: ServiceId(1),
+            address: Ipv4Addr::LOCALHOST,
+            attempt: 1,
+            unready: false,
+        }]
+        .into(),
         ..MeshConfig::default()
     }
 }

@@ -75,6 +75,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         external_volumes: _,
         // Whether another service is well is no secret, and nothing else is asked of it.
         needs: _,
+        restart_with: _,
         failover,
         // The hook runs in such a container too.
         update: _,

@@ -489,6 +489,7 @@ mod tests {
     fn set(sent: &mut Sent, service: u64, endpoints: Option<Vec<(u64, u64)>>) -> bool {
         let endpoint = |(task, node): (u64, u64)| Endpoint {
             is_unheard: false,
+            attempt: 1,
             listening: None,
             task: TaskId(task),
             node: NodeId(node),

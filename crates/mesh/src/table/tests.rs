@@ -29,6 +29,7 @@ fn config(services: Vec<ServiceRoute>) -> MeshConfig {
         task: TaskId(1),
         service: ServiceId(1),
         address: Ipv4Addr::new(10, 20, 1, 2),
+        attempt: 1,
         unready: false,
     }];
     // Of one container, which is in another network as well.
@@ -39,6 +40,7 @@ fn config(services: Vec<ServiceRoute>) -> MeshConfig {
 fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
     let endpoint = |task: u64| Endpoint {
         is_unheard: false,
+        attempt: 1,
         listening: None,
         task: TaskId(task),
         node: NodeId(task),

@@ -165,6 +165,10 @@ pub struct ServiceSpec {
     /// Services, by name, without which it cannot work: its tasks start once each of them has a healthy replica, or is a complete job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
+    /// Services after whose restart or update its replicas are replaced, as with Compose's
+    /// `depends_on.restart`. Each must be in `needs` too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restart_with: Vec<String>,
     /// Other names that it is found by, by network. A change replaces no task.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, Vec<String>>,

@@ -192,6 +192,11 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// Whether the replica has clients, but has not replaced its broken connections to some service.
+    pub fn has_lost_connections(&self) -> bool {
+        self.is_healthy() && self.message.has(ReasonCode::ConnectionsLost)
+    }
+
     /// Whether it is fit for work.
     pub fn is_healthy(&self) -> bool {
         self.state == TaskState::Running && matches!(self.health, Health::None | Health::Healthy)

@@ -13,7 +13,8 @@ pub enum ConditionType {
     Ready,
     /// The managers are starting, replacing or stopping replicas of the service.
     Progressing,
-    /// Fewer replicas of the service take requests than are wanted.
+    /// Fewer replicas of the service take requests than are wanted, or one has lost its connections to
+    /// another service.
     Degraded,
     /// A condition of a later release.
     #[serde(other)]

@@ -80,7 +80,7 @@ impl Response {
             }
             Self::Services(ref mut rows) => {
                 for row in rows.iter_mut().filter(|row| row.conditions.0.is_empty()) {
-                    row.conditions.0.push(degraded(&row.service, (row.healthy, row.wanted)));
+                    row.conditions.0.push(degraded(&row.service, (row.healthy, row.wanted), None));
                 }
             }
             _ => {}
@@ -89,13 +89,14 @@ impl Response {
     }
 }
 
-fn degraded(service: &Service, (ready, desired): (u32, u32)) -> Condition {
+fn degraded(service: &Service, (ready, desired): (u32, u32), fault: Option<Message>) -> Condition {
     let missing = match ready {
         _ if ready >= desired || service.job.is_some() => Message::default(),
         0 => message!(NoReplicaAvailable { desired }),
         _ => message!(ReplicasMissing { ready, desired }),
     };
-    Condition::new(ConditionType::Degraded, !missing.is_empty(), missing)
+    let why = missing.and(fault);
+    Condition::new(ConditionType::Degraded, !why.is_empty(), why)
 }
 
 impl Rollout {
@@ -264,9 +265,16 @@ impl<'a> Replicas<'a> {
         let all = [
             Condition::ready(problems),
             Condition::new(ConditionType::Progressing, is_progressing, under_way),
-            degraded(service, self.serving),
+            degraded(service, self.serving, self.lost_connections()),
         ];
         Conditions(all.map(|condition| condition.observed(since, Some(service.generation))).into())
+    }
+
+    /// The first replica's report that it has not reconnected to some service.
+    fn lost_connections(&self) -> Option<Message> {
+        let is_it = |task: &&&Task| task.is_active() && task.observed.has_lost_connections();
+        let task = self.tasks.iter().find(is_it).filter(|_| self.service.job.is_none())?;
+        task.observed.message.parts().into_iter().find(|part| part.is(ReasonCode::ConnectionsLost))
     }
 
     /// Whether the rollout stands still until a time has come: the end of a soak or of a freeze.

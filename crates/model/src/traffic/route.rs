@@ -132,6 +132,9 @@ pub struct Endpoint {
     /// See [`Observed::listening`](crate::service::task::Observed::listening).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listening: Option<Box<[u16]>>,
+    /// The number of its container, which tells a restart from a connection that was merely closed.
+    #[serde(default)]
+    pub attempt: u32,
 }
 
 /// A port that every ingress node answers on.

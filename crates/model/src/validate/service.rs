@@ -70,6 +70,12 @@ pub fn validate_service(spec: &ServiceSpec) -> Vec<Problem> {
         problems
             .judge(format!("needs[{index}]"), address_of(name).map_or_else(|| object_name(name), address));
     }
+    problems.at_most(spec.restart_with.len(), MAX_NEEDS, "restart_with", "services");
+    for (index, name) in spec.restart_with.iter().enumerate() {
+        problems.ensure(spec.needs.contains(name), format!("restart_with[{index}]"), || {
+            format!("{} is not among the services in needs", quote(name))
+        });
+    }
     for (network, names) in &spec.aliases {
         let path = format!("aliases.{network}");
         problems.at_most(names.len(), MAX_ALIASES, &path, "names");

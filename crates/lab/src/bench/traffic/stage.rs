@@ -473,6 +473,7 @@ fn config(lab: &Lab) -> MeshConfig {
             .iter()
             .map(|task| Endpoint {
                 is_unheard: false,
+                attempt: 1,
                 listening: None,
                 task: TaskId(*task),
                 node: NodeId(1),
@@ -496,6 +497,7 @@ fn config(lab: &Lab) -> MeshConfig {
         task: TaskId(task),
         service: ServiceId::default(),
         address,
+        attempt: 1,
         unready: false,
     };
     MeshConfig {

@@ -23,6 +23,9 @@ macro_rules! traffic { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
         when(certificate, format_args!(" {certificate}"));
     CertificateWrongHost { certificate: String, host: String } =>
         "the certificate {certificate} is not for {host}; clients refuse it: bring another one";
+    ConnectionsLost { service: String } =>
+        "the replica has not reconnected to service {service} since its connections were cut";
+    DependencyRestarted { service: String } => "service {service} was restarted";
     EndpointRestoring => "its data is still being read from a backup";
     EndpointStandby => "it stands by for a rollback";
     EndpointStarting => "its checks have not succeeded yet";
