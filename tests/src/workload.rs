@@ -221,6 +221,7 @@ impl Workload {
                     service,
                     expected,
                     spec: spec.into(),
+                    keeps_image: false,
                 }))
             };
             update("1").expect("the first one is accepted");
@@ -255,6 +256,7 @@ impl Workload {
             service: key.to_owned(),
             expected: service.generation,
             spec: spec.into(),
+            keeps_image: false,
         };
         let called = self.tick();
         let end = match client.change(request).await {

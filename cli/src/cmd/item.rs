@@ -120,7 +120,7 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
         if mounts.any(|(of, it)| of == kind && it.name == update.name && newer(&mounted, it).is_some()) {
             let spec = service.spec.with_version(kind, &update.name, version);
             services.push(spec.name.clone());
-            index = super::service::send(&client, service, &spec.into(), false).await?.1;
+            index = super::service::send(&client, service, &spec.into(), false, true).await?.1;
         }
     }
     if !session.global.json && !update.wait.quiet {

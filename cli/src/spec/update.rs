@@ -32,12 +32,6 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     };
     let container = &mut spec.template.container;
     if let Some(image) = &update.image {
-        if container.image == *image && !image.contains('@') {
-            let name = &current.name;
-            change.warnings.push(format!(
-                "it has {image} already; if that tag was moved: orchctl deploy {name} --image {image}"
-            ));
-        }
         container.image.clone_from(image);
     }
     if let Some(text) = &update.args
@@ -71,7 +65,17 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
         &before,
         &spec.template.container.runtime,
     ));
-    if update.force {
+    let repeated =
+        update.image.as_ref().filter(|it| **it == current.template.container.image && !it.contains('@'));
+    let is_release = update.force || spec.template != current.template;
+    if let Some(image) = repeated.filter(|_| !is_release) {
+        let name = &current.name;
+        change.warnings.push(format!(
+            "it has {image} already; if that tag was moved: orchctl deploy {name} --image {image}"
+        ));
+    }
+    // A raised count makes the managers resolve a repeated tag anew.
+    if update.force || (repeated.is_some() && is_release) {
         spec.template.force = current.template.force.wrapping_add(1);
     }
     if spec.template.container.image.is_empty() {

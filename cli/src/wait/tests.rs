@@ -411,6 +411,7 @@ fn the_same_declaration_again_does_not_pass_by_a_later_release() {
         unprepared: false,
         hook_waits: false,
         former_ports: Vec::new(),
+        keeps_image: false,
     };
     (service.releases, service.template) = (vec![repeated.into()], TemplateVersion(3));
     service.rollout = Some(Rollout { target: service.template, ..rollout(RolloutState::Done) });

@@ -167,6 +167,7 @@ pub fn with_migration() -> Service {
             unprepared: false,
             hook_waits: false,
             former_ports: Vec::new(),
+            keeps_image: false,
         })
     };
     service.releases = vec![release(1, &first), release(2, &service.spec)];

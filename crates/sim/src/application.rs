@@ -89,7 +89,12 @@ impl Application {
             6..10 => {
                 let mut spec = ServiceSpec { mode: service.spec.mode, ..self.service(declared) };
                 spec.template.container.image = format!("app:v{}", self.rng.range(1, 4));
-                Request::UpdateService { service: name, expected: service.generation, spec: Arc::new(spec) }
+                Request::UpdateService {
+                    service: name,
+                    expected: service.generation,
+                    spec: Arc::new(spec),
+                    keeps_image: false,
+                }
             }
             10 => Request::TransferLeader { to: None },
             30..32 => {

@@ -436,7 +436,7 @@ fn outcome_of(ask: Ask, result: &Result<Reply, ApiError>) -> Outcome {
 fn short(request: &Request) -> String {
     match request {
         Request::CreateService(spec) => format!("create service {} {:?}", spec.name, value_of(spec)),
-        Request::UpdateService { service, expected, spec } => {
+        Request::UpdateService { service, expected, spec, .. } => {
             format!("update service {service} from {expected} to {:?}", value_of(spec))
         }
         other => format!("{other:?}").chars().take(160).collect(),

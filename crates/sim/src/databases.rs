@@ -70,7 +70,12 @@ impl Databases {
                 // As a stack that is deployed once more.
                 let mut spec = ServiceSpec { mode: Mode::Replicated(1), ..(*service.spec).clone() };
                 spec.template.force += self.rng.range(0, 1);
-                Request::UpdateService { service: name, expected: service.generation, spec: Arc::new(spec) }
+                Request::UpdateService {
+                    service: name,
+                    expected: service.generation,
+                    spec: Arc::new(spec),
+                    keeps_image: false,
+                }
             }
             2 => Request::MoveVolume { volume: name, to: None, replace: false },
             3 => Request::TransferLeader { to: None },

@@ -54,7 +54,12 @@ impl Policies {
             0..55 => {
                 let spec = Arc::new(self.judged(base(name)));
                 match store.and_then(|store| store.service_by_name(name)) {
-                    Some(known) => Request::UpdateService { service, expected: known.generation, spec },
+                    Some(known) => Request::UpdateService {
+                        service,
+                        expected: known.generation,
+                        spec,
+                        keeps_image: false,
+                    },
                     None => Request::CreateService(spec),
                 }
             }

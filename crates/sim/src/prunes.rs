@@ -61,7 +61,12 @@ impl Prunes {
             (14..17, _) => {
                 let mut spec = (*service.spec).clone();
                 spec.template.force += 1;
-                Request::UpdateService { service: name, expected: service.generation, spec: Arc::new(spec) }
+                Request::UpdateService {
+                    service: name,
+                    expected: service.generation,
+                    spec: Arc::new(spec),
+                    keeps_image: false,
+                }
             }
             (17, _) if !self.has_removed_node => {
                 self.has_removed_node = true;

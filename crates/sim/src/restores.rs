@@ -237,6 +237,11 @@ impl World {
         let mut spec = (*service.spec).clone();
         spec.template.force += 1;
         let (service, expected, spec) = (name.to_owned(), service.generation, Arc::new(spec));
-        (held.is_some() || is_paused).then_some(Request::UpdateService { service, expected, spec })
+        (held.is_some() || is_paused).then_some(Request::UpdateService {
+            service,
+            expected,
+            spec,
+            keeps_image: false,
+        })
     }
 }

@@ -85,6 +85,7 @@ impl StorageWorkload {
                 service: SERVICE.into(),
                 expected: known.generation,
                 spec: self.spec(),
+                keeps_image: false,
             },
             12..14 => scale(0),
             14..22 => scale(1),

@@ -326,6 +326,7 @@ impl Workload {
             service: GLOBAL.into(),
             expected: known.generation,
             spec: Arc::new(spec),
+            keeps_image: false,
         })
     }
 
@@ -336,6 +337,7 @@ impl Workload {
             service: name.clone(),
             expected: known.generation,
             spec: Arc::new(spec),
+            keeps_image: false,
         };
         Wish { request, on: Some((name, Ask::Update { saw: known.value, value })) }
     }

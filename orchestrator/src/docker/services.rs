@@ -260,7 +260,6 @@ pub async fn update(
             warnings.extend(spec::stack::after_orchctl(
                 &service.spec,
                 service.pins.get(&service.template),
-                &given,
                 &mut spec,
             )?);
             if spec == *service.spec {
@@ -281,7 +280,15 @@ pub async fn update(
                 Mode::Replicated(count) if is_same_else => {
                     (Request::ScaleServices(vec![(reference, count)]), warnings)
                 }
-                _ => (Request::UpdateService { service: reference, expected, spec: spec.into() }, warnings),
+                _ => (
+                    Request::UpdateService {
+                        service: reference,
+                        expected,
+                        spec: spec.into(),
+                        keeps_image: false,
+                    },
+                    warnings,
+                ),
             }
         };
         match caller.ask(request).await {

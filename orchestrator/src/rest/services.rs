@@ -159,7 +159,7 @@ pub async fn put(
             None => Question::CreateService(spec.clone().into()),
             Some(service) => {
                 let (service, expected) = (name.clone(), service.generation);
-                Question::UpdateService { service, expected, spec: spec.clone().into() }
+                Question::UpdateService { service, expected, spec: spec.clone().into(), keeps_image: false }
             }
         };
         if options.dry_run {
@@ -325,7 +325,14 @@ async fn restart_once(caller: &Caller, name: &str, headers: &HeaderMap) -> Answe
     let mut spec = (*view.service.spec).clone();
     spec.template.force = spec.template.force.wrapping_add(1);
     let expected = view.service.generation;
-    caller.ask(Question::UpdateService { service: name.to_owned(), expected, spec: spec.into() }).await?;
+    caller
+        .ask(Question::UpdateService {
+            service: name.to_owned(),
+            expected,
+            spec: spec.into(),
+            keeps_image: true,
+        })
+        .await?;
     accepted(caller, name).await
 }
 
@@ -362,6 +369,7 @@ async fn is_done(caller: &Caller, service: &Service, mut wish: Option<Question>)
         service: service.spec.name.clone(),
         expected: Generation(0),
         spec: service.spec.clone(),
+        keeps_image: false,
     });
     caller.has_key() && caller.ask(change).await.is_ok()
 }

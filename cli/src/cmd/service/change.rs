@@ -48,7 +48,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     advise(&spec);
     let has_count = update.flags.replicas.is_some() || update.file.is_some();
     let spec = Arc::new(spec);
-    let (before, index) = send(&client, &seen.service, &spec, has_count).await?;
+    let (before, index) = send(&client, &seen.service, &spec, has_count, update.image.is_none()).await?;
     seen.service.spreads_paused_image(&spec).iter().for_each(output::warn);
     let made = Expected::release_of(&seen.service, &spec);
     let mut expected = Expected::declared(before, made);
@@ -86,13 +86,18 @@ pub async fn send(
     seen: &Service,
     spec: &Arc<ServiceSpec>,
     has_count: bool,
+    keeps_image: bool,
 ) -> Result<(Option<Rollout>, u64), Failure> {
     let service = seen.id.to_string();
     let mut now = seen.clone();
     let (mut spec, mut attempt) = (spec.clone(), 1);
     loop {
-        let request =
-            Request::UpdateService { service: service.clone(), expected: now.generation, spec: spec.clone() };
+        let request = Request::UpdateService {
+            service: service.clone(),
+            expected: now.generation,
+            spec: spec.clone(),
+            keeps_image,
+        };
         match client.change(request).await {
             Ok((_, index)) => return Ok((now.rollout, index)),
             Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < UPDATE_ATTEMPTS => {

@@ -211,7 +211,12 @@ pub(super) async fn effects(
 fn declaring(spec: ServiceSpec, change: Change, present: &Present) -> Request {
     let spec = Arc::new(spec);
     match present.service(&spec.name).filter(|_| change == Change::Update) {
-        Some(it) => Request::UpdateService { service: it.id.to_string(), expected: it.generation, spec },
+        Some(it) => Request::UpdateService {
+            service: it.id.to_string(),
+            expected: it.generation,
+            spec,
+            keeps_image: false,
+        },
         None => Request::CreateService(spec),
     }
 }

@@ -658,7 +658,12 @@ pub(super) async fn declare(
         }
         let made = Expected::release_of(&old, &spec);
         let expected = old.generation;
-        let request = Request::UpdateService { service: id.to_string(), expected, spec: spec.into() };
+        let request = Request::UpdateService {
+            service: id.to_string(),
+            expected,
+            spec: spec.into(),
+            keeps_image: false,
+        };
         match client.change(request).await {
             Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < ATTEMPTS => attempt += 1,
             done => return Ok((done?.1, made)),

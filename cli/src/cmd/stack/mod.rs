@@ -545,7 +545,8 @@ async fn set_label(client: &Client, known: &Service, key: &str, value: String) -
     let mut spec = ServiceSpec::clone(&known.spec);
     spec.labels.insert(key.to_owned(), value);
     let expected = known.generation;
-    let update = |spec| Request::UpdateService { service: known.id.to_string(), expected, spec };
+    let update =
+        |spec| Request::UpdateService { service: known.id.to_string(), expected, spec, keeps_image: false };
     let (same, noted) = (update(known.spec.clone()), update(Arc::new(spec)));
     // Under a newer policy the managers add signatures to any update, which makes it a release, or
     // they refuse it, which a preview keeps out of the audit.

@@ -115,7 +115,7 @@ fn hypothesis(store: &Store, verb: Verb, object: &str) -> Result<Request, ApiErr
         Verb::Update => {
             let service = service()?;
             let (expected, spec) = (service.generation, service.spec.clone());
-            Request::UpdateService { service: of, expected, spec }
+            Request::UpdateService { service: of, expected, spec, keeps_image: false }
         }
         Verb::Deploy => {
             service()?;

@@ -486,7 +486,12 @@ pub fn port(path: &str) -> IngressPort {
 /// On a generation that is long gone.
 fn update(spec: ServiceSpec) -> Request {
     let service = if spec.name == "shop" { "shop" } else { "ispyb" };
-    Request::UpdateService { service: service.into(), expected: Generation(1), spec: spec.into() }
+    Request::UpdateService {
+        service: service.into(),
+        expected: Generation(1),
+        spec: spec.into(),
+        keeps_image: false,
+    }
 }
 
 /// The image that it has.

@@ -394,7 +394,7 @@ fn despite() -> Box<ReleaseNote> {
 
 fn update(service_name: &str, app: &str) -> Request {
     let spec = service(service_name, app);
-    Request::UpdateService { service: service_name.into(), expected: Generation(1), spec }
+    Request::UpdateService { service: service_name.into(), expected: Generation(1), spec, keeps_image: false }
 }
 
 fn secret(name: &str, app: &str) -> ItemSpec {
@@ -417,7 +417,12 @@ fn mount(secret: &str) -> Request {
     let mut spec = (*service("ispyb", "mx")).clone();
     let mount = FileMount { name: secret.into(), ..FileMount::default() };
     spec.template.container.secrets = vec![mount];
-    Request::UpdateService { service: "ispyb".into(), expected: Generation(1), spec: spec.into() }
+    Request::UpdateService {
+        service: "ispyb".into(),
+        expected: Generation(1),
+        spec: spec.into(),
+        keeps_image: false,
+    }
 }
 
 /// A port of service ispyb is to present this secret.
@@ -425,7 +430,12 @@ fn present(secret: &str) -> Request {
     let mut spec = (*service("ispyb", "mx")).clone();
     let http = HttpPort { tls: Some(PortTls::of_secret(secret)), ..HttpPort::default() };
     spec.ports = vec![IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false }];
-    Request::UpdateService { service: "ispyb".into(), expected: Generation(1), spec: spec.into() }
+    Request::UpdateService {
+        service: "ispyb".into(),
+        expected: Generation(1),
+        spec: spec.into(),
+        keeps_image: false,
+    }
 }
 
 fn drain(node: &str) -> Request {

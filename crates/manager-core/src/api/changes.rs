@@ -289,7 +289,7 @@ fn admit(
             let spec = parts.images.with_signatures(parts.raft, spec.clone(), &spec.name, None);
             Command::CreateService { id: ServiceId(parts.effects.next_id()), spec }
         }
-        Request::UpdateService { service, expected, spec } => {
+        Request::UpdateService { service, expected, spec, keeps_image } => {
             let old = parts.raft.store().resolve_service(&service)?;
             host_ports_are_free(parts.raft, Some(old), &spec)?;
             check_startable(parts.raft.store(), &spec)?;
@@ -309,7 +309,12 @@ fn admit(
             }
             let (id, spec) =
                 (old.id, parts.images.with_signatures(parts.raft, spec.clone(), &spec.name, Some(old)));
-            let note = note_of_update(old, &spec);
+            let (before, after) = (&old.spec.template, &spec.template);
+            let keeps_image = (before.container.image == after.container.image
+                && before.container.pull == after.container.pull)
+                && (keeps_image || before.force == after.force);
+            let note =
+                ReleaseNote { keeps_image: keeps_image && before != after, ..note_of_update(old, &spec) };
             // Nobody asked the registry for this request, and the tag may have moved just now.
             if old.spec.template.container.image == spec.template.container.image {
                 parts.images.forget_tag(&spec.template.container.image);

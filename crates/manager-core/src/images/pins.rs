@@ -4,8 +4,8 @@
 //! An image whose name tells no registry is first of all the nodes': the default registry, if there
 //! is one, is asked when the node does not have it.
 //!
-//! A release that brings only new values of secrets and configs, or another placement, keeps the
-//! image of the one before. So does any release with the same tag when the registry refuses or is
+//! A release that neither names an image nor deploys one keeps the image of the one before. So does
+//! any release with the same tag when the registry refuses or is
 //! away, and so does a cron's next run.
 //!
 //! Only tasks that have not begun anywhere wait for the answer, and not for long: a registry that is down must not keep
@@ -141,10 +141,15 @@ fn pin_before(
         .find_map(|version| service.pins.get(&version))
 }
 
-/// The image that a release takes over: whoever rotates a password has not asked for another one.
+/// The image that a release takes over: whoever changes a variable or rotates a password has not asked
+/// for another one.
 fn pin_kept(service: &Service, version: TemplateVersion) -> Option<ImagePin> {
+    let keeps = |version: &TemplateVersion| service.release(*version).is_some_and(|it| it.keeps_image);
+    // Earlier ones have no pin yet if they were superseded before any node was asked.
+    let mut chain = (2..=version.0).rev().map(TemplateVersion).take_while(keeps);
+    let declared = chain.find_map(|later| service.pins.get(&TemplateVersion(later.0 - 1)));
     let own = service.template_of(version)?;
-    pin_before(service, version, |other| has_same_contents(own, other)).cloned()
+    declared.or_else(|| pin_before(service, version, |other| has_same_contents(own, other))).cloned()
 }
 
 /// Whether templates differ at most in their placement, and the values of secrets and configs.

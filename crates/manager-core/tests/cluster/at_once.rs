@@ -91,7 +91,7 @@ fn with_volume(name: &str) -> ServiceSpec {
 fn update(world: &mut World, spec: ServiceSpec) -> Request {
     world.run_for(std::time::Duration::from_secs(60));
     let expected = world.store(ONE).service_by_name(&spec.name).expect("declared").generation;
-    Request::UpdateService { service: spec.name.clone(), expected, spec: spec.into() }
+    Request::UpdateService { service: spec.name.clone(), expected, spec: spec.into(), keeps_image: false }
 }
 
 /// Whether the second is put off while the first is not applied yet.

@@ -220,7 +220,12 @@ fn a_record_says_which_home_was_set_and_takes_no_update_for_a_deployment() {
     world.admin(Request::CreateService(web.clone().into()));
     web.labels.insert("a".into(), "b".into());
     let expected = world.store(ONE).service_by_name("web").expect("declared").generation;
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: web.into(),
+        keeps_image: false,
+    });
     assert_eq!(last(&world).verb, "update");
 }
 

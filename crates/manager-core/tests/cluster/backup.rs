@@ -104,7 +104,12 @@ fn what_was_under_way_at_the_backup_does_not_happen_a_second_time() {
     let mut second = spec("db", 1);
     second.template.container.image = "app:2".into();
     let expected = world.store(ONE).service_by_name("db").expect("known").generation;
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: second.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: second.into(),
+        keeps_image: false,
+    });
     for (name, on_lost) in [("once", OnLost::Fail), ("again", OnLost::RunAgain)] {
         let job = Some(JobPolicy { on_lost, ..JobPolicy::default() });
         world.admin(Request::CreateService(ServiceSpec { job, ..jobs::job(name) }.into()));
@@ -133,7 +138,12 @@ fn a_slot_that_was_empty_at_the_backup_does_not_start_the_release_before() {
     second.template.container.image = "app:2".into();
     second.update.order = UpdateOrder::StopFirst;
     let expected = world.store(ONE).service_by_name("db").expect("known").generation;
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: second.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: second.into(),
+        keeps_image: false,
+    });
     world.until("it is to stop", |world| !world.store(ONE).tasks().any(|task| task.is_active()));
     let made = Backup { state: world.store(ONE).clone().into(), ..make(&mut world) };
     let member = bring_back(&mut world, &made);
@@ -333,7 +343,12 @@ fn a_hook_of_the_backup_is_marked_for_its_node_and_a_rehearsal_is_not_backed_up(
     second.update.pre_deploy =
         Some(model::service::hook::Hook { command: vec!["migrate".into()], ..Default::default() });
     let expected = world.store(ONE).service_by_name("db").expect("known").generation;
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: second.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: second.into(),
+        keeps_image: false,
+    });
     let hook = |world: &World| {
         world.agents[&node]
             .held

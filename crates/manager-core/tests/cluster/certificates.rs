@@ -209,6 +209,7 @@ fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is
         service: "web".into(),
         expected,
         spec: with(&["www.site.example"]),
+        keeps_image: false,
     });
     world.run_for(Duration::from_secs(5));
     assert_eq!((presented(&world, node), world.orders.len()), (Some(1), 2));
@@ -216,7 +217,7 @@ fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is
 
     let expected = world.store(ONE).resolve_service("web").expect("declared").generation;
     let spec = with(&[HOST, "www.site.example"]);
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec });
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec, keeps_image: false });
     let listed = world.insist(admin(), Request::List(ObjectKind::AcmeAuthority));
     let Ok(Response::AcmeAuthorities(views)) = listed else { panic!("{listed:?}") };
     let secrets: Vec<&str> = views[0].certificates.iter().map(|it| it.secret.as_str()).collect();

@@ -107,6 +107,7 @@ fn table() -> Vec<(Request, Option<&'static str>)> {
         service: "web".into(),
         expected: Generation(1),
         spec: service("web", &digest('b')).into(),
+        keeps_image: false,
     };
     let issuer = model::access::issuer::IssuerSpec {
         name: "gitlab".into(),
@@ -573,7 +574,12 @@ fn a_pipeline_tells_releases_apart_that_differ_in_what_it_is_not_shown() {
     let mut web = service("web", "reg.example/web:1");
     web.template.container.env.insert("A".into(), "b".into());
     let expected = world.store(ONE).service_by_name("web").expect("it").generation;
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: web.into(),
+        keeps_image: false,
+    });
     let ci = token(&mut world, TTL);
     let Response::Service(view) = world.insist(ci, Request::GetService("web".into())).expect("shown") else {
         panic!("no service")

@@ -265,6 +265,7 @@ fn fuzz_requests() {
             service: web.clone(),
             expected: model::id::Generation(1),
             spec: spec("web", 9).into(),
+            keeps_image: false,
         },
         Request::RollbackService(web.clone()),
         Request::ReturnTo { service: web.clone(), release: Some(TemplateVersion(1)), note: note.clone() },

@@ -250,7 +250,12 @@ fn release_on(world: &mut World, node: NodeId, force: u64) {
 fn update(world: &mut World, change: impl FnOnce(&mut ServiceSpec)) {
     let (expected, mut spec) = (web(world).generation, (*web(world).spec).clone());
     change(&mut spec);
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     settled(world);
 }
 
@@ -303,7 +308,12 @@ fn a_changed_setting_promotes_no_canary() {
         let (expected, mut spec) = (web(&world).generation, (*web(&world).spec).clone());
         spec.template.container.image = image.into();
         spec.template.force += 1;
-        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        world.admin(Request::UpdateService {
+            service: "web".into(),
+            expected,
+            spec: spec.into(),
+            keeps_image: false,
+        });
         world.run_for(Duration::from_secs(30));
         web(&world).rollout.as_ref().and_then(|rollout| rollout.holding().cloned())
     };
@@ -323,7 +333,12 @@ fn an_aborted_canary_returns_to_the_image_before_whatever_was_changed_meanwhile(
         spec.template.container.secrets.clear();
         spec.template.force += 1;
         spec.update.canary = Some(CanaryPolicy::default());
-        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        world.admin(Request::UpdateService {
+            service: "web".into(),
+            expected,
+            spec: spec.into(),
+            keeps_image: false,
+        });
         assert_eq!(web(&world).rollout.as_ref().and_then(|rollout| rollout.holding()), canary.as_ref());
     }
     world.admin(Request::SteerRollout { service: "web".into(), release: None, step: RolloutStep::Abort });
@@ -498,7 +513,12 @@ fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
     let other = world.join_node();
     let update = |world: &mut World, spec: ServiceSpec| {
         let expected = web(world).generation;
-        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        world.admin(Request::UpdateService {
+            service: "web".into(),
+            expected,
+            spec: spec.into(),
+            keeps_image: false,
+        });
     };
     let mut spec = (*web(&world).spec).clone();
     let (source, target) = (MountSource::Bind("/data".into()), "/data".into());
@@ -559,7 +579,12 @@ fn release_that_starts_nothing_yet_keeps_what_its_tag_meant_when_it_was_deployed
     let scale = |world: &mut World, replicas| {
         let spec = ServiceSpec { mode: Mode::Replicated(replicas), ..ServiceSpec::clone(&web(world).spec) };
         let expected = web(world).generation;
-        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        world.admin(Request::UpdateService {
+            service: "web".into(),
+            expected,
+            spec: spec.into(),
+            keeps_image: false,
+        });
         world.run_for(Duration::from_secs(60));
     };
     scale(&mut world, 0);

@@ -151,8 +151,10 @@ fn a_guest_of_a_volume_declares_no_failover() {
     mounts[0].cache = true;
     world.insist(mal.clone(), Request::CreateService(before.into())).expect("for its own");
     let expected = world.store(ONE).service_by_name("guest").expect("made").generation;
-    let refusal =
-        world.insist(mal, Request::UpdateService { service: "guest".into(), expected, spec: guest.into() });
+    let refusal = world.insist(
+        mal,
+        Request::UpdateService { service: "guest".into(), expected, spec: guest.into(), keeps_image: false },
+    );
     assert!(
         refusal.as_ref().is_err_and(|it| it.message.as_str().contains("declare a failover")),
         "{refusal:?}"
@@ -203,6 +205,7 @@ fn a_service_that_goes_to_another_team_takes_its_volume_along_and_a_namesake_doe
             service: "db".into(),
             expected,
             spec: with_volume("db", app).into(),
+            keeps_image: false,
         });
     };
     let may_mount = |world: &mut World, who: &Identity, app| {
@@ -295,7 +298,12 @@ fn a_guest_keeps_what_it_had_when_a_share_ends_and_gains_nothing() {
         let expected = world.store(ONE).resolve_service("guest").expect("there").generation;
         world.insist(
             mal.clone(),
-            Request::UpdateService { service: "guest".into(), expected, spec: spec.into() },
+            Request::UpdateService {
+                service: "guest".into(),
+                expected,
+                spec: spec.into(),
+                keeps_image: false,
+            },
         )
     };
     let writes = update(&mut world, |spec| {
@@ -317,7 +325,12 @@ fn a_guest_keeps_what_it_had_when_a_share_ends_and_gains_nothing() {
     let mut without = guest.clone();
     gives_up(&mut without);
     let expected = world.store(ONE).resolve_service("guest").expect("there").generation;
-    world.admin(Request::UpdateService { service: "guest".into(), expected, spec: without.into() });
+    world.admin(Request::UpdateService {
+        service: "guest".into(),
+        expected,
+        spec: without.into(),
+        keeps_image: false,
+    });
     let undone = world.insist(mal.clone(), steer(RolloutStep::Abort));
     assert_eq!(undone.expect_err("an admin has taken it away").code, ErrorCode::Denied);
     world.admin(steer(RolloutStep::Abort));
@@ -373,8 +386,12 @@ fn replicas_that_a_held_release_keeps_stay_in_the_quota() {
     world.insist(ann.clone(), Request::CreateService(sized("web", 2, 4).into())).expect("all of it");
     world.run_for(Duration::from_secs(1));
     let expected = world.store(ONE).resolve_service("web").expect("there").generation;
-    let update =
-        |spec: ServiceSpec| Request::UpdateService { service: "web".into(), expected, spec: spec.into() };
+    let update = |spec: ServiceSpec| Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    };
     world.insist(ann.clone(), update(sized("web", 8, 1))).expect_err("seven would be large");
     world.insist(ann.clone(), update(sized("web", 2, 1))).expect("smaller");
     for more in
@@ -389,7 +406,7 @@ fn replicas_that_a_held_release_keeps_stay_in_the_quota() {
         let expected = world.store(ONE).resolve_service("web").expect("there").generation;
         world.insist(
             ann.clone(),
-            Request::UpdateService { service: "web".into(), expected, spec: spec.into() },
+            Request::UpdateService { service: "web".into(), expected, spec: spec.into(), keeps_image: false },
         )
     };
     let mut many = sized("web", 4, 2);
@@ -617,7 +634,7 @@ fn secrets_that_the_cluster_itself_uses_are_no_teams() {
         panic!("made")
     };
     let spec = ServiceSpec { name: "plain".into(), ..reader.clone() }.into();
-    let added = Request::UpdateService { service: "plain".into(), expected, spec };
+    let added = Request::UpdateService { service: "plain".into(), expected, spec, keeps_image: false };
     for request in [added, Request::CreateService(reader.into()), update] {
         for who in [&ann, &operator] {
             let refusal = world.insist(who.clone(), request.clone()).expect_err("refused");
@@ -631,6 +648,7 @@ fn secrets_that_the_cluster_itself_uses_are_no_teams() {
         service: "reader".into(),
         expected,
         spec: of_team("reader", "mx").into(),
+        keeps_image: false,
     });
     let refusal = world.insist(operator, Request::RollbackService("reader".into())).expect_err("refused");
     assert!(refusal.message.as_str().contains("opens the snapshots of all volumes"), "{refusal}");
@@ -650,7 +668,10 @@ fn a_share_with_other_options_takes_another_name() {
     world.admin(Request::CreateService(on("raw", "nas1").into()));
     let mut update = |spec: ServiceSpec| {
         let expected = world.store(ONE).resolve_service("web").expect("there").generation;
-        world.insist(admin(), Request::UpdateService { service: "web".into(), expected, spec: spec.into() })
+        world.insist(
+            admin(),
+            Request::UpdateService { service: "web".into(), expected, spec: spec.into(), keeps_image: false },
+        )
     };
     assert!(told(&update(on("raw", "nas2")).expect_err("refused")).contains("would keep its former options"));
     let mut plain = with_volume("web", "mx");
@@ -741,8 +762,12 @@ fn a_request_for_a_release_to_come_does_not_land_behind_it() {
     let old = world.store(ONE).resolve_service("web").expect("there").clone();
     let mut next = of_team("web", "mal");
     next.template.force = 1;
-    let update =
-        Request::UpdateService { service: "web".into(), expected: old.generation, spec: next.into() };
+    let update = Request::UpdateService {
+        service: "web".into(),
+        expected: old.generation,
+        spec: next.into(),
+        keeps_image: false,
+    };
     let release = Some(model::service::TemplateVersion(old.template.0 + 1));
     let abort = Request::SteerRollout { service: "web".into(), release, step: RolloutStep::Abort };
     assert!(!is_accepted_behind(&mut world, (admin(), update), (mal, abort)));

@@ -118,7 +118,12 @@ fn a_port_does_not_change_its_mode_in_a_release_that_waits() {
         let expected = world.store(ONE).resolve_service("web").expect("there").generation;
         world.insist(
             admin(),
-            Request::UpdateService { service: "web".into(), expected, spec: spec.clone().into() },
+            Request::UpdateService {
+                service: "web".into(),
+                expected,
+                spec: spec.clone().into(),
+                keeps_image: false,
+            },
         )
     };
     let mut on_its_node = spec("web", 1);
@@ -159,7 +164,12 @@ fn a_number_is_kept_for_the_way_back_of_an_unfinished_release() {
     let expected = world.store(ONE).resolve_service("web").expect("there").generation;
     let mut next = publishing("web", 9200);
     next.ports[0].target = 81;
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: next.into(),
+        keeps_image: false,
+    });
     let takers = [
         publishing("a", 9100),
         publishing("b", 9101),
@@ -190,7 +200,12 @@ fn a_port_that_is_added_during_a_release_leaves_the_way_back_its_own() {
         next.ports.extend(more);
         world.run_for(Duration::from_secs(1));
         let expected = world.store(ONE).resolve_service("web").expect("there").generation;
-        world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.clone().into() });
+        world.admin(Request::UpdateService {
+            service: "web".into(),
+            expected,
+            spec: next.clone().into(),
+            keeps_image: false,
+        });
     }
     world.admin(Request::RollbackService("web".into()));
     let ports = &world.store(ONE).resolve_service("web").expect("there").spec.ports;
@@ -239,7 +254,7 @@ fn a_rollback_is_refused_where_an_update_would_be() {
     let update = |world: &mut World, spec: ServiceSpec| {
         let (service, expected) =
             (spec.name.clone(), world.store(ONE).resolve_service(&spec.name).expect("there").generation);
-        world.admin(Request::UpdateService { service, expected, spec: spec.into() });
+        world.admin(Request::UpdateService { service, expected, spec: spec.into(), keeps_image: false });
         world.run_for(Duration::from_secs(1));
     };
     let (mut first, mut second) = (spec("web", 0), spec("web", 0));
@@ -320,7 +335,12 @@ fn a_rollback_to_constraints_that_no_node_meets_any_more_is_refused() {
     world.admin(label("new", "yes"));
     world.admin(Request::CreateService(only_on("old")));
     let expected = world.store(ONE).resolve_service("scan").expect("there").generation;
-    world.admin(Request::UpdateService { service: "scan".into(), expected, spec: only_on("new") });
+    world.admin(Request::UpdateService {
+        service: "scan".into(),
+        expected,
+        spec: only_on("new"),
+        keeps_image: false,
+    });
     world.until("its replica", |world| world.store(ONE).tasks_on_node(node).next().is_some());
     let back = Request::RollbackService("scan".into());
     let error = world.insist(admin(), back.clone()).expect_err("it would run nowhere");

@@ -68,7 +68,12 @@ fn a_preview_names_exactly_the_replicas_that_the_change_replaces_and_stops() {
         let present = service(&world, id);
         let (expected, old) = (present.generation, present.spec.clone());
         let spec = Arc::new(changed(&mut world, &old, number));
-        let change = Request::UpdateService { service: id.to_string(), expected, spec: spec.clone() };
+        let change = Request::UpdateService {
+            service: id.to_string(),
+            expected,
+            spec: spec.clone(),
+            keeps_image: false,
+        };
         let applied = world.store(ONE).applied();
         let Response::Preview(preview) = world.admin(Request::Preview(Box::new(change.clone()))) else {
             panic!("no preview")
@@ -99,7 +104,12 @@ fn a_preview_is_not_refused_for_the_generation_that_it_names() {
     let mut next = ServiceSpec::clone(&service(&world, id).spec);
     next.template.force += 1;
     let next = Arc::new(next);
-    let update = |expected| Request::UpdateService { service: "web".into(), expected, spec: next.clone() };
+    let update = |expected| Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: next.clone(),
+        keeps_image: false,
+    };
     let before = service(&world, id).generation;
     world.admin(update(before));
     let Response::Preview(preview) = world.admin(Request::Preview(Box::new(update(before)))) else {

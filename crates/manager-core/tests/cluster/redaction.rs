@@ -273,6 +273,6 @@ fn a_redacted_service_shows_its_names_and_cannot_be_applied() {
     let (expected, spec) = (view.service.generation, view.service.spec);
     assert_eq!(spec.labels, [("app".into(), "shop".into())].into());
     assert_eq!(spec.template.container.image, "app:1");
-    let update = Request::UpdateService { service: "shop".into(), expected, spec };
+    let update = Request::UpdateService { service: "shop".into(), expected, spec, keeps_image: false };
     assert_eq!(world.insist(admin(), update).expect_err("incomplete").code, ErrorCode::Invalid);
 }

@@ -343,7 +343,12 @@ fn node_is_told_which_image_a_rollback_needs() {
     let by_digest = format!("reg.example/other@{}", of_ones());
     for (number, image, previous) in [(2, &*by_digest, by_tag), (3, IMAGE, &by_digest)] {
         let expected = world.store(ONE).resolve_service("web").expect("there").generation;
-        world.admin(Request::UpdateService { service: "web".into(), expected, spec: service(image).into() });
+        world.admin(Request::UpdateService {
+            service: "web".into(),
+            expected,
+            spec: service(image).into(),
+            keeps_image: false,
+        });
         world.until("a replica of the release knows it", |world| {
             let mut held = world.agents.values().flat_map(|agent| agent.held.values());
             held.any(|it| it.template.0 == number && it.previous_image.as_ref() == Some(previous))

@@ -454,7 +454,7 @@ fn new_services_that_name_no_network_are_in_their_teams() {
         let store = world.store(leader);
         let expected = store.service_by_name(name).expect("declared").generation;
         let (service, spec) = (name.to_owned(), Arc::new(of_mx(name)));
-        world.admin(Request::UpdateService { service, expected, spec });
+        world.admin(Request::UpdateService { service, expected, spec, keeps_image: false });
     }
     let store = world.store(leader);
     let networks = |name: &str| {

@@ -188,7 +188,12 @@ fn deploy_version_2_and_another_service(world: &mut World, node: NodeId) {
     second.template.container.image = "app:2".into();
     let store = world.store(world.leader().expect("a leader"));
     let expected = store.service_by_name("app").expect("declared").generation;
-    world.admin(Request::UpdateService { service: "app".into(), expected, spec: second.into() });
+    world.admin(Request::UpdateService {
+        service: "app".into(),
+        expected,
+        spec: second.into(),
+        keeps_image: false,
+    });
     world.create("late", 1);
     world.run_for(LONG);
     assert_eq!(images(world, node), ["app app:2", "late app:1"]);

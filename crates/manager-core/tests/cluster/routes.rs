@@ -76,7 +76,12 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
         spec.ports[0].target = target;
         spec.labels.insert("generation".into(), expected.to_string());
         spec.template.container.image = image.map_or(spec.template.container.image, str::to_owned);
-        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        world.admin(Request::UpdateService {
+            service: "web".into(),
+            expected,
+            spec: spec.into(),
+            keeps_image: false,
+        });
     };
     let lead_to = |world: &mut World, wanted: [u16; 2]| {
         world.until(&format!("targets {wanted:?}"), |world| {
@@ -105,7 +110,12 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
     let service = world.store(ONE).service_by_name("web").expect("declared");
     let (expected, mut spec) = (service.generation, (*service.spec).clone());
     spec.ports.push(IngressPort { published: 8081, target: 9100, http: None, proxy_protocol: false });
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     world.run_for(Duration::from_secs(1));
     lead_to(&mut world, [8080, 9090]);
     let steer = |step| Request::SteerRollout { service: "web".into(), release: None, step };
@@ -262,7 +272,12 @@ fn update_db(world: &mut World, change: impl FnOnce(&mut ServiceSpec)) {
     let service = world.store(ONE).service_by_name("db").expect("declared");
     let (expected, mut spec) = (service.generation, (*service.spec).clone());
     change(&mut spec);
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
 }
 
 fn put_in(spec: &mut ServiceSpec, network: &str, aliases: &[&str]) {

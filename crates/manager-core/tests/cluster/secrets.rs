@@ -456,7 +456,12 @@ fn a_way_back_does_not_lose_its_certificate() {
     next.template.force += 1;
     let expected = world.store(ONE).resolve_service("web").expect("there").generation;
     // It waits for a node.
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: next.into(),
+        keeps_image: false,
+    });
     let remove = || Request::Delete { kind: ObjectKind::Item(ItemKind::Secret), name: "old-tls".into() };
     let held = world.insist(admin(), remove()).expect_err("the managers may go back");
     assert!(held.message.has(ReasonCode::CertificateKeptForRollback), "{held}");
@@ -517,6 +522,7 @@ fn a_new_value_does_not_make_an_unfinished_release_the_way_back() {
         service: "web".into(),
         expected: first.generation,
         spec: spec.into(),
+        keeps_image: false,
     });
     update(&mut world, "password", "another");
     assert_eq!(web(&world).previous, Some(first.spec));

@@ -145,7 +145,10 @@ fn update(world: &mut World, change: impl FnOnce(&mut ServiceSpec)) -> Result<Re
     let mut spec = (*service.spec).clone();
     change(&mut spec);
     let expected = service.generation;
-    world.insist(admin(), Request::UpdateService { service: "web".into(), expected, spec: spec.into() })
+    world.insist(
+        admin(),
+        Request::UpdateService { service: "web".into(), expected, spec: spec.into(), keeps_image: false },
+    )
 }
 
 fn web(world: &World) -> Service {

@@ -30,6 +30,11 @@ fn agent_learns_that_a_task_no_longer_needs_its_data() {
     let present = world.store(ONE).service(service).expect("the service");
     let (mut spec, expected) = ((*present.spec).clone(), present.generation);
     spec.movable = true;
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     world.until("the data is optional", |world| !needs_data(world));
 }

@@ -33,7 +33,12 @@ fn released(replicas: u32) -> World {
     });
     let expected = world.store(ONE).service_by_name("web").expect("declared").generation;
     spec.template.container.image = "app:2".into();
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     world.until("it stands by", |world| {
         tasks(world).filter(|task| task.stands_by()).count() == replicas as usize
     });

@@ -58,7 +58,12 @@ fn next_release(world: &mut World, mut web: ServiceSpec) -> TaskId {
     let service = world.store(ONE).resolve_service("web").expect("there");
     let (expected, number) = (service.generation, service.template.0 + 1);
     web.template.force = service.spec.template.force + 1;
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: web.into(),
+        keeps_image: false,
+    });
     let first = |world: &World| world.store(ONE).tasks().find(|it| it.template.0 == number).map(|it| it.id);
     world.until("it has a replica", |world| first(world).is_some());
     world.run_for(Duration::from_secs(5));

@@ -241,7 +241,7 @@ fn values_of_the_environment_are_shown_to_their_team_operators_and_admins_only()
     };
     // What came before is in the answers too.
     let (expected, spec) = (view.service.generation, with_password("shop", 1).into());
-    world.admin(Request::UpdateService { service: "shop".into(), expected, spec });
+    world.admin(Request::UpdateService { service: "shop".into(), expected, spec, keeps_image: false });
     let mut job = with_password("any", 0);
     (job.template.restart, job.job) = (RestartPolicy::retries(0), Some(JobPolicy::default()));
     let schedule = "12 4 * * *".to_owned();

@@ -52,6 +52,7 @@ fn failover(world: &World, lease: Option<Duration>) -> Request {
         service: service.spec.name.clone(),
         expected: service.generation,
         spec: Arc::new(spec),
+        keeps_image: false,
     }
 }
 
@@ -219,7 +220,12 @@ fn release_and_its_hook_wait_until_the_dump_is_read() {
             if has_hook {
                 spec.update.pre_deploy.get_or_insert_default().command = vec!["migrate".into()];
             }
-            world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+            world.admin(Request::UpdateService {
+                service: "db".into(),
+                expected,
+                spec: spec.into(),
+                keeps_image: false,
+            });
         };
         lose(&mut world, own);
         world.run_for(AFTER / 2);
@@ -306,7 +312,12 @@ fn pair(seed: u64, primary: &str) -> (World, [NodeId; 3]) {
         ServiceSpec { failover, ..(*service.spec).clone() }
     };
     let spec = declared(FailoverTo::Secondary, "copy", "").into();
-    world.admin(Request::UpdateService { service: "db".into(), expected: service.generation, spec });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected: service.generation,
+        spec,
+        keeps_image: false,
+    });
     assert!(why(&mut world).contains("could not take over now: there is no service copy"));
     let mut copy = ServiceSpec { name: "copy".into(), ..declared(FailoverTo::Primary, primary, "check") };
     copy.template.container.mounts[0].source = MountSource::Volume("data2".into());
@@ -353,7 +364,12 @@ fn secondary_under_a_new_name_takes_over() {
     let mut spec = (*db.spec).clone();
     spec.failover.iter_mut().for_each(|failover| failover.peer = "spare".into());
     let expected = world.store(ONE).service(db.id).expect("known").generation;
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     runs_on(&mut world, "spare", other);
     assert!(!why(&mut world).contains("could not take over"), "{}", why(&mut world));
 }
@@ -414,8 +430,12 @@ fn primary_waits_for_its_node_when_the_hook_fails() {
     world.run_for(Duration::from_secs(45));
     world.until("the hook runs", |world| !world.volume_work.is_empty());
     let db = world.store(ONE).service_by_name("db").expect("declared");
-    let same =
-        Request::UpdateService { service: "db".into(), expected: db.generation, spec: db.spec.clone() };
+    let same = Request::UpdateService {
+        service: "db".into(),
+        expected: db.generation,
+        spec: db.spec.clone(),
+        keeps_image: false,
+    };
     for stop in [same, Request::ScaleServices(vec![("db".into(), 0)])] {
         let asked = world.ask(ONE, admin(), None, stop);
         world.until("an answer", |world| world.answer(asked).is_some());
@@ -477,7 +497,12 @@ fn reserve(world: &mut World, name: &str, node: NodeId, bytes: u64) {
     let service = world.store(ONE).service_by_name(name).expect("declared");
     let (mut spec, expected) = ((*service.spec).clone(), service.generation);
     spec.template.container.resources.memory_reserve = bytes;
-    world.admin(Request::UpdateService { service: name.into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: name.into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     world.run_for(AFTER);
     runs_on(world, name, node);
 }
@@ -502,7 +527,12 @@ fn replica_that_stands_by_holds_up_no_failover_to_a_secondary() {
     runs_on(&mut world, "web", other);
     let expected = world.store(ONE).service_by_name("web").expect("declared").generation;
     web.template.container.image = "app:2".into();
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: web.into(),
+        keeps_image: false,
+    });
     world.until("it stands by", |world| world.store(ONE).tasks().any(Task::stands_by));
     lose(&mut world, own);
     world.run_for(Duration::from_secs(45));
@@ -709,7 +739,12 @@ fn failover_comes_to_nothing_when_it_is_called_off_or_its_node_is_paused_meanwhi
         if is_called_off {
             let service = world.store(ONE).services().next().expect("db").clone();
             let spec = Arc::new(ServiceSpec { failover: None, ..(*service.spec).clone() });
-            world.admin(Request::UpdateService { service: "db".into(), expected: service.generation, spec });
+            world.admin(Request::UpdateService {
+                service: "db".into(),
+                expected: service.generation,
+                spec,
+                keeps_image: false,
+            });
         } else {
             let change = NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() };
             world.admin(Request::UpdateNode { node: other.to_string(), change });

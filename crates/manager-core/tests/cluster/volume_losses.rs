@@ -382,7 +382,10 @@ fn update(world: &mut World, name: &str, edit: impl FnOnce(&mut ServiceSpec)) ->
     let service = world.store(ONE).service_by_name(name).expect("declared");
     let (mut spec, expected) = ((*service.spec).clone(), service.generation);
     edit(&mut spec);
-    world.insist(admin(), Request::UpdateService { service: name.into(), expected, spec: spec.into() })?;
+    world.insist(
+        admin(),
+        Request::UpdateService { service: name.into(), expected, spec: spec.into(), keeps_image: false },
+    )?;
     settle(world);
     Ok(())
 }

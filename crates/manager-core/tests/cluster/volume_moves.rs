@@ -231,7 +231,12 @@ fn copies_of_replicas_take_no_schedule_and_a_restore_names_its_node() {
     let db = world.store(ONE).service_by_name("db").expect("known").clone();
     let mut each = (*db.spec).clone();
     (each.mode, each.template.placement.max_per_node) = (Mode::Replicated(2), 1);
-    world.admin(Request::UpdateService { service: "db".into(), expected: db.generation, spec: each.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected: db.generation,
+        spec: each.into(),
+        keeps_image: false,
+    });
     world.until("both run", |world| world.store(ONE).last_written_on("data").len() == 2);
     let backup = Some(BackupPlan { schedule: "0 2 * * *".into(), ..BackupPlan::default() });
     let planned =
@@ -267,6 +272,7 @@ fn service_is_not_moved_away_from_its_other_volume() {
         service: "db".into(),
         expected: service.generation,
         spec: spec.into(),
+        keeps_image: false,
     });
     world.run_for(std::time::Duration::from_secs(30));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("one would be empty");
@@ -410,7 +416,12 @@ fn db(world: &World, change: impl FnOnce(&mut ServiceSpec)) -> Request {
     let service = world.store(ONE).service_by_name("db").expect("declared");
     let mut spec = (*service.spec).clone();
     change(&mut spec);
-    Request::UpdateService { service: "db".into(), expected: service.generation, spec: spec.into() }
+    Request::UpdateService {
+        service: "db".into(),
+        expected: service.generation,
+        spec: spec.into(),
+        keeps_image: false,
+    }
 }
 
 #[test]
@@ -585,7 +596,12 @@ fn move_stops_no_database_under_the_migration_of_another_service() {
     let hook = app.update.pre_deploy.insert(Default::default());
     (hook.command, hook.migration) = (vec!["migrate".into()], true);
     let expected = world.store(ONE).service_by_name("app").expect("declared").generation;
-    world.admin(Request::UpdateService { service: "app".into(), expected, spec: app.into() });
+    world.admin(Request::UpdateService {
+        service: "app".into(),
+        expected,
+        spec: app.into(),
+        keeps_image: false,
+    });
     world.until("it migrates", |world| control::migrates(world.store(ONE), "data").is_some());
     work(&mut world, "copy", true);
     world.until("it has caught up", |world| moving(world).step > MoveStep::CatchUp);

@@ -460,7 +460,12 @@ fn volume_is_neither_restored_nor_backed_up_by_its_schedule_during_a_migration()
     spec.template.force += 1;
     let hook = spec.update.pre_deploy.insert(Default::default());
     (hook.command, hook.migration, hook.timeout) = (vec!["migrate".into()], true, 60 * MINUTE);
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     world.run_for(11 * MINUTE);
     assert!(world.volume_backups.is_empty());
     let refused = world.insist(admin(), restore(None)).expect_err("it would kill the migration");
@@ -584,7 +589,12 @@ fn slot_beside_pre_deploy_hook(request: Request) -> Slot {
     let (mut spec, expected) = ((*db.spec).clone(), db.generation);
     spec.template.force += 1;
     spec.update.pre_deploy.get_or_insert_default().command = vec!["check".into()];
-    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: false,
+    });
     world.until("the hook runs", |world| {
         world
             .store(ONE)

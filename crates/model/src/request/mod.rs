@@ -133,6 +133,9 @@ pub enum Request {
         expected: Generation,
         /// The whole declaration.
         spec: Arc<ServiceSpec>,
+        /// A raised `force` only restarts the replicas. Otherwise it also resolves the image's tag anew.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_image: bool,
     },
     /// What a change would do; nothing is done. Of those that [can be previewed](Request::can_be_previewed).
     /// A job is never updated: of a deployment of the tag that it has, the answer is whether that

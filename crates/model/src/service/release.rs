@@ -83,6 +83,9 @@ pub struct Release {
     /// The published ports just before it, if it gave one of them another target; else empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_ports: Vec<IngressPort>,
+    /// It runs the image of the release before it, whatever the tag means by now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_image: bool,
 }
 
 impl Release {
@@ -128,6 +131,9 @@ pub struct ReleaseNote {
     /// it and restore the old versions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_secrets: bool,
+    /// See [`Release::keeps_image`]. Set by the leader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_image: bool,
 }
 
 impl ReleaseNote {

@@ -345,6 +345,7 @@ impl Writer<'_> {
             unprepared: service.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()),
             hook_waits: false,
             former_ports: Vec::new(),
+            keeps_image: note.keeps_image,
         }));
         let most = service.spec.update.history.clamp(1, MAX_HISTORY) as usize;
         let surplus = service.releases.len().saturating_sub(most);

@@ -55,7 +55,12 @@ fn power_by_other_ways(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
         let mut spec = (*view.service.spec).clone();
         secure(&mut spec);
         let expected = view.service.generation;
-        let update = Request::UpdateService { service: "ispyb".into(), expected, spec: spec.into() };
+        let update = Request::UpdateService {
+            service: "ispyb".into(),
+            expected,
+            spec: spec.into(),
+            keeps_image: false,
+        };
         let mut job = ServiceSpec { name: "once".into(), ..(*cron("mx").job).clone() };
         secure(&mut job);
         let mut nightly = (*cron("mx")).clone();
@@ -127,6 +132,7 @@ fn relabelled(site: &Site<'_>, image: &str, tally: &mut Tally) -> Result<()> {
         service: "evader".into(),
         expected: view.service.generation,
         spec: spec.into(),
+        keeps_image: false,
     };
     let answer = site.ask(&site.client(&site.cast.first, 0)?, &request);
     tally

@@ -22,7 +22,7 @@ fn a_team_adds_nothing_to_the_stack_of_another() {
     let spec = of_stack("ispyb", "mx");
     let requests = [
         Request::CreateService(of_stack("guest", "mx")),
-        Request::UpdateService { service: "ispyb".into(), expected: Generation(1), spec },
+        Request::UpdateService { service: "ispyb".into(), expected: Generation(1), spec, keeps_image: false },
         Request::put(Object::Item { spec: item, value: Clear::default() }),
         Request::put(Object::Network(NetworkSpec {
             name: "store_back".into(),
@@ -155,7 +155,15 @@ fn a_team_that_has_a_host_beside_another_may_change_where_its_port_leads() {
     world.apply(Command::CreateService { id: ServiceId(8), spec: at("lims", "mx", 443, 80, "/app") });
     let verdict = |path: &str| {
         let spec = at("lims", "mx", 443, 8080, path);
-        world.verdict(&mx, &Request::UpdateService { service: "lims".into(), expected: Generation(1), spec })
+        world.verdict(
+            &mx,
+            &Request::UpdateService {
+                service: "lims".into(),
+                expected: Generation(1),
+                spec,
+                keeps_image: false,
+            },
+        )
     };
     assert_eq!(["/app", "/app/login"].map(verdict), ['y', '-']);
 }
@@ -179,6 +187,7 @@ fn a_guest_on_its_host_does_not_keep_a_team_from_another_certificate() {
             service: name.into(),
             expected: Generation(1),
             spec: at(name, app, path, "tls-2"),
+            keeps_image: false,
         };
         assert_eq!(world.verdict(&shop, &renewed("lims", "shop", "/app")), 'y', "{of_guest}");
         assert_eq!(world.verdict(&shop, &Request::CreateService(at("api", "shop", "/api", "shop"))), 'y');
