@@ -225,6 +225,13 @@ impl Executor {
                     drop(events.send(told.unwrap_or(Event::ProbeSkipped { probe })).await);
                 });
             }
+            Action::ScanData { task, container, paths } => {
+                let (engine, events) = (self.engine.clone(), self.events.clone());
+                self.spawn(async move {
+                    let is_changed = engine.has_changed_data(&container, &paths).await;
+                    drop(events.send(Event::DataScanned { task, container, is_changed }).await);
+                });
+            }
             Action::ListPorts { task, container } => {
                 let (engine, events) = (self.engine.clone(), self.events.clone());
                 self.spawn(async move {

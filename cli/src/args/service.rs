@@ -569,5 +569,7 @@ choice!(
         Continue => FailureAction::Continue,
         /// Return to the previous declaration
         Rollback => FailureAction::Rollback,
+        /// Roll back, but pause after a migration or if a new replica has changed its data (default)
+        Auto => FailureAction::Auto,
     }
 );

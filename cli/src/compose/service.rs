@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use declaration::swarm;
 use model::service::{
-    FailureAction, ServiceSpec,
+    ServiceSpec,
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
     item::{FileMode, FileMount},
@@ -46,8 +46,7 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     refuse_beside_file(&section);
     let mut spec = ServiceSpec { name: known.scoped(name), ..ServiceSpec::default() };
     spec.labels.insert(NAMESPACE.to_owned(), known.stack.clone());
-    // A deployment that fails goes back as a whole; Docker's own default leaves it half done.
-    spec.update.failure_action = FailureAction::Rollback;
+
     if !["restart", "deploy", "ports", "expose", "healthcheck", OWN].iter().any(|key| section.has(key)) {
         said.may_end.push(spec.name.clone());
     }

@@ -125,6 +125,16 @@ pub enum Action {
         /// What.
         request: Box<ProbeRequest>,
     },
+    /// Find out whether any file in these mounts has changed since a container was created. Answered by
+    /// `DataScanned` within seconds.
+    ScanData {
+        /// The container's task.
+        task: TaskId,
+        /// The engine's id.
+        container: String,
+        /// The mounts, by their paths in the container.
+        paths: Vec<String>,
+    },
     /// Find out on which ports a running container listens. Answered by `PortsListed`.
     ListPorts {
         /// The container's task.

@@ -215,6 +215,9 @@ impl Agent {
             Event::MeshDrained { task } => self.mesh_drained(task),
             Event::Probed { probe, answer } => self.probed(probe, Some(answer), now),
             Event::ProbeSkipped { probe } => self.probed(probe, None, now),
+            Event::DataScanned { task, container, is_changed } => {
+                self.data_scanned(task, &container, is_changed)
+            }
             Event::PortsListed { task, container, listeners } => {
                 self.ports_listed(task, &container, listeners, now)
             }
@@ -323,7 +326,9 @@ impl Agent {
             return;
         }
         let tasks = &self.tasks;
-        let batches = self.reports.take(now, |task| tasks.get(&task).map(|task| &task.observed));
+        let batches = self
+            .reports
+            .take(now, |task| tasks.get(&task).filter(|it| !it.awaits_scan()).map(|it| &it.observed));
         for batch in batches {
             self.tell(AgentMessage::Report(batch));
         }

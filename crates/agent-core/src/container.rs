@@ -8,6 +8,7 @@ use model::{
     time::Instant,
 };
 
+use crate::data_changes::Stage;
 use crate::listening::Listening;
 use crate::{
     engine::{Cause, CheckResult},
@@ -76,6 +77,10 @@ pub(crate) struct Container {
     pub probing: Option<Probing>,
     /// The search for its ports; `None` if nothing depends on them.
     pub listening: Option<Box<Listening>>,
+    /// How long it ran before it was first ready; `None` until then.
+    pub startup: Option<Duration>,
+    /// What it was doing when the last scan of its data began.
+    pub scanned: Option<Stage>,
     /// Stops that failed.
     pub stop_failures: u32,
     /// While its task is wanted it is not tidied away before this.
@@ -123,6 +128,8 @@ impl Container {
             was_ready: false,
             probing: None,
             listening: None,
+            startup: None,
+            scanned: None,
             stop_failures: 0,
             remove_at: Instant::ZERO,
             image: String::new(),

@@ -112,6 +112,15 @@ pub enum Event {
         /// The answer; an error is one short line.
         answer: Result<(), String>,
     },
+    /// The answer to `ScanData`.
+    DataScanned {
+        /// The container's task.
+        task: TaskId,
+        /// The engine's id.
+        container: String,
+        /// A file has changed, or that cannot be ruled out.
+        is_changed: bool,
+    },
     /// The answer to `ListPorts`.
     PortsListed {
         /// The container's task.

@@ -15,6 +15,7 @@ pub mod action;
 pub mod agent;
 mod certificates;
 mod container;
+mod data_changes;
 pub mod engine;
 pub mod event;
 mod fetch;

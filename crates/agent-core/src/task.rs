@@ -20,6 +20,7 @@ use model::{
 };
 use rand_chacha::ChaCha8Rng;
 
+use crate::data_changes::Scans;
 use crate::{
     container::{Container, Phase},
     engine::{Cause, ContainerStatus, ContainerView, UnseenStop, exit},
@@ -127,6 +128,8 @@ pub(crate) struct Task {
     pub drain: Drain,
     /// The end of its lease, as far as this life of the agent knows; see [`crate::lease`].
     pub leased_until: Option<Instant>,
+    /// See [`crate::data_changes`].
+    pub scans: Scans,
 }
 
 impl Task {
@@ -191,6 +194,7 @@ impl Task {
             stopping: String::new(),
             drain: Drain::NotBegun,
             leased_until: None,
+            scans: Scans::default(),
         }
     }
 
@@ -231,7 +235,9 @@ impl Task {
     /// What is observed of it is true, not only remembered: it can be told.
     pub(crate) fn is_known(&self) -> bool {
         let is_seen = self.verified && !self.has_unseen();
-        !self.leaving && (is_seen && !self.awaits_probes() || self.observed.state.is_terminal())
+        !self.leaving
+            && !self.awaits_scan()
+            && (is_seen && !self.awaits_probes() || self.observed.state.is_terminal())
     }
 
     /// The engine lists a container of it, and has not answered about that so far.
@@ -529,6 +535,12 @@ impl Task {
             .then(|| message!(StoppedAsUnhealthy).because(why.as_ref().unwrap_or(&container.stopped_for)));
         let was_well = unfit && container.fitness().0 != Health::Unhealthy;
         let named = container.cause.clone();
+
+        let startup = container.startup.unwrap_or(if self.observed.health == Health::Starting {
+            ran
+        } else {
+            Duration::ZERO
+        });
         // An agent that has begun anew knows no lease yet, and stops nothing for want of one.
         let may_be_asked = !away && (self.leased_until.is_some() || container.signalled.is_some());
         // A database ends with 0 when its machine is shut down, and has not completed anything.
@@ -575,7 +587,7 @@ impl Task {
             false => unhealthy.unwrap_or_else(|| with_origin(self.cause(&exit, named, may_be_stopped))),
         };
         let exit = Exit { message, ..exit };
-        self.remember(Attempt { number: attempt, container: id.to_owned(), ran, exit });
+        self.remember(Attempt { number: attempt, container: id.to_owned(), ran, startup, exit });
         if self.is_wanted() {
             let (blameless, stopped) = (away || unleased, was_stopped && !unfit);
             let end = End { failed: failed || unleased, ran: stable, blameless, stopped };
@@ -668,7 +680,7 @@ impl Task {
     }
 
     /// Brings the observed state in line with the containers.
-    pub(crate) fn settle(&mut self, traffic: &Traffic) {
+    pub(crate) fn settle(&mut self, traffic: &Traffic, now: Instant) {
         self.record_storage();
         if self.leaving || !self.verified || self.observed.state.is_terminal() {
             return;
@@ -676,11 +688,11 @@ impl Task {
         if !self.is_wanted() {
             self.settle_stopping();
         } else if !self.awaits_probes() {
-            self.settle_running(traffic);
+            self.settle_running(traffic, now);
         }
     }
 
-    fn settle_running(&mut self, traffic: &Traffic) {
+    fn settle_running(&mut self, traffic: &Traffic, now: Instant) {
         let Some((id, container)) = self.current() else { return };
         if container.phase != Phase::Running || container.doubted {
             return;
@@ -706,6 +718,10 @@ impl Task {
             self.is_well();
         }
         self.note_start(&id, health);
+        if let Some(container) = self.containers.get_mut(&id).filter(|it| is_well && it.startup.is_none()) {
+            let started = container.started.filter(|_| self.observed.health == Health::Starting);
+            container.startup = Some(started.map_or(Duration::ZERO, |at| now.since(at)));
+        }
         // The next agent has to know it also if the engine does not list it.
         let matters = || self.spec().is_some_and(|spec| spec.lease.is_some() || spec.writes_data());
         self.unsaved |= self.observed.container != id && (matters() || self.is_made_once());

@@ -91,6 +91,9 @@ impl Agent {
         };
         let free = self.engine.is_ready() && self.pending.is_durable(task.gate);
         self.close_standby(id, now);
+        if self.engine.is_ready() {
+            self.scan_data(id, now);
+        }
         if free {
             self.probe(id, now);
             self.list_ports(id, now);
@@ -98,7 +101,7 @@ impl Agent {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         if free {
             let starting = task.starting.clone();
-            task.settle(&self.traffic);
+            task.settle(&self.traffic, now);
             task.refuse_unsigned();
             if task.starting != starting && !task.leaving {
                 // Neither probes nor reports wait for this write.
@@ -418,7 +421,7 @@ impl Agent {
             self.timers.insert((now + HOLDS_START, id));
         }
         (task.op, task.called) = (Some((self.next_op, call)), now);
-        task.settle(&self.traffic);
+        task.settle(&self.traffic, now);
         if !task.leaving {
             self.reports.note(id, &task.observed, now);
         }

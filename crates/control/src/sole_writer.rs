@@ -7,6 +7,7 @@
 //!   hook's container exists, and its slot stays empty until the hook's result is recorded.
 //! - Jobs that write to one volume take turns.
 
+use model::policy::places::clean;
 use model::{
     id::NodeId,
     message,
@@ -46,7 +47,22 @@ pub fn slot_data(store: &Store, service: &Service, task: &Task) -> SlotData {
     }
     let has_predecessor = store.tasks_of_slot(service.id, task.slot).any(|it| it.created < task.created);
     let overlaps = has_predecessor && store.starts_first(service);
-    SlotData { overlaps, ..local_data::inherited(store, service, task, task.slot) }
+    let inherited = local_data::inherited(store, service, task, task.slot);
+    SlotData { overlaps, watched: watched_paths(service, task, &inherited.storage), ..inherited }
+}
+
+/// Where a new replica has data that only it writes to, while its release may be rolled back by default.
+fn watched_paths(service: &Service, task: &Task, storage: &Storage) -> Vec<String> {
+    let is_on_trial = |rollout: &Rollout| rollout.is_unfinished() && rollout.target == task.template;
+    if !service.spec.update.failure_action.is_auto() || !service.rollout.as_ref().is_some_and(is_on_trial) {
+        return Vec::new();
+    }
+    let (container, is_only_copy) = (&service.spec.template.container, service.spec.protects_local_data());
+    let is_own = |mount: &&Mount| {
+        mount.exclusive_volume().is_some() || (is_only_copy && mount.holds_data() && !mount.shared)
+    };
+    let anonymous = storage.volumes_of(container).filter(|_| is_only_copy).map(|(target, _)| target.clone());
+    container.mounts.iter().filter(is_own).map(|mount| clean(&mount.target)).chain(anonymous).collect()
 }
 
 /// Why the next container of a slot must wait for another writer. `began`: when this leader began.

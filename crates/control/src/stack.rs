@@ -11,7 +11,7 @@ use model::{
     command::Decision,
     message,
     service::{
-        FailureAction, RolloutState, Service, ServiceSpec,
+        Rollout, RolloutState, Service, ServiceSpec,
         release::{Release, ReleaseResult},
     },
     stack::{Deployment, deployment},
@@ -196,13 +196,14 @@ fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
         && service.rollout.as_ref().is_none_or(|rollout| rollout.state != RolloutState::RollingBack)
         && !service.removing
         && !stays_with_migration(service, wanted)
+        && !service.rollout.as_ref().is_some_and(Rollout::is_held_by_data)
 }
 
 /// Whether only a person may take a service back past its migration. A policy that is changed after
 /// the deployment does not take that back after all.
 fn stays_with_migration(service: &Service, wanted: Deployment<'_>) -> bool {
     let mut own = service.releases.iter().filter(|it| deployment(&it.spec) == Some(wanted));
-    let did_pause = own.any(|it| it.spec.update.failure_action == FailureAction::Pause);
+    let did_pause = own.any(|it| it.spec.update.failure_action.pauses_after_migration());
     service.is_held_by_migration() || (did_pause && !service.migrations_that_stay(None).is_empty())
 }
 

@@ -468,6 +468,10 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let lost = to.first().map(|service| message!(ConnectionsLost { service }));
             world.report(task, |observed| observed.message = lost.into());
         }
+        ["changes", task] => {
+            let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
+            world.report(task, |observed| observed.changed_data = true);
+        }
         ["slot-data", task] => {
             let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
             writeln!(output, "  {:?}", slot_data(world, task)).expect("text");
@@ -481,8 +485,14 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             world.report(task, |observed| {
                 observed.restarts += 1;
                 let exit = Exit { message: model::legacy::translate(&message), code: 1, oom: false };
-                let attempt =
-                    |ran| model::service::task::Attempt { ran, exit: exit.clone(), ..Default::default() };
+                let startup =
+                    if let [_, _, "ready", time, ..] = rest { duration(time, at) } else { Duration::ZERO };
+                let attempt = |ran| model::service::task::Attempt {
+                    ran,
+                    startup,
+                    exit: exit.clone(),
+                    ..Default::default()
+                };
                 observed.attempts.extend(ran.map(attempt));
                 observed.exit = Some(Box::new(exit));
             });
@@ -558,6 +568,7 @@ fn plain(name: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     spec.update.monitor = Duration::ZERO;
     spec.lost_after = Some(Duration::ZERO);
+    spec.update.failure_action = FailureAction::Pause;
     spec.update.order = UpdateOrder::StopFirst;
     spec.update.standby = Some(spec.update.standby_time());
     spec.template.container.image = "app:1".into();
@@ -715,6 +726,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
                 "pause" => FailureAction::Pause,
                 "continue" => FailureAction::Continue,
                 "rollback" => FailureAction::Rollback,
+                "auto" => FailureAction::Auto,
                 _ => panic!("{at}: {value}"),
             }
         }

@@ -140,6 +140,9 @@ fn tree_of(spec: &ServiceSpec) -> Value {
         fields.entry("lost_after").or_insert(Value::Null);
         fields.entry("external_volumes").or_insert_with(|| Value::Array(Vec::new()));
     }
+    if let Value::Object(update) = &mut tree["update"] {
+        update.entry("failure_action").or_insert("auto".into());
+    }
     if let Value::Object(container) = &mut tree["template"]["container"] {
         let none = serde_json::to_value(Security::default()).expect("security is plain data");
         container.entry("security").or_insert(none);

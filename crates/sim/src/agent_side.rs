@@ -159,6 +159,13 @@ impl World {
                 let (after, answer) = self.nodes[node].engine.probe(&request, calm, at);
                 self.later_agent(node, after, AgentInput::Core(Input::Probed { probe, answer }));
             }
+            Action::ScanData { task, container, .. } => {
+                // An application writes once it is up.
+                let is_changed =
+                    self.nodes[node].engine.containers.get(&container).is_none_or(|it| it.is_live());
+                let scanned = Input::DataScanned { task, container, is_changed };
+                self.later_agent(node, 20 * crate::queue::MS, AgentInput::Core(scanned));
+            }
             Action::ListPorts { task, container } => {
                 let listeners = self.nodes[node].engine.listeners(&container, at);
                 let listed = Input::PortsListed { task, container, listeners };

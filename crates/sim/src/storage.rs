@@ -116,8 +116,10 @@ impl StorageWorkload {
         spec.template.restart.max_delay = Duration::from_secs(4);
         spec.update.monitor = Duration::ZERO;
         spec.update.progress_deadline = Duration::from_secs(10);
-        spec.update.failure_action =
-            if self.rng.permille(500) { FailureAction::Rollback } else { FailureAction::Pause };
+        spec.update.failure_action = *self
+            .rng
+            .pick(&[FailureAction::Rollback, FailureAction::Pause, FailureAction::Auto])
+            .expect("three");
         spec.update.pre_deploy = self.rng.permille(500).then(|| {
             let behaviour = if self.rng.permille(200) { Behaviour::Crash } else { Behaviour::Job };
             let command = behaviour.command(self.rng.range(50, 2_000));

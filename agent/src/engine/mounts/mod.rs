@@ -1,5 +1,6 @@
 //! The volumes and directories that containers mount.
 
+mod changes;
 pub(crate) mod first_copy;
 pub mod hold;
 pub(crate) mod layers;

@@ -389,6 +389,12 @@ async fn roll_back(
     if made.is_some_and(|made| made != service.template && left_to.is_none_or(|left_to| left_to >= made)) {
         return Err(is_overtaken(name));
     }
+    if service.rollout.as_ref().is_some_and(|rollout| rollout.is_held_by_data()) {
+        return Err(Failure::error(format!(
+            "the new release has changed its data; if the previous release works with that data: orchctl service \
+             rollback {name}"
+        )));
+    }
     if service.is_held_by_migration() {
         return Err(Failure::error(format!(
             "the release of {name} came with a migration, and it pauses at failures; if the release before works \

@@ -135,6 +135,7 @@ impl World {
                 | Action::Authority { .. }
                 | Action::Mesh(_)
                 | Action::ListPorts { .. }
+                | Action::ScanData { .. }
                 | Action::DrainTask { .. }
                 | Action::KeepFiles { .. }
                 | Action::WipeFiles { .. }

@@ -46,6 +46,7 @@ pub fn action(action: &Action) -> Option<String> {
             other => format!("probe {} {other:?}", request.container),
         },
         Action::ListPorts { container, .. } => format!("list the ports of {container}"),
+        Action::ScanData { container, .. } => format!("scan the data of {container}"),
         Action::Status(_) => return None,
         Action::Exit => "exit".to_owned(),
     })

@@ -75,6 +75,10 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
                 true => give_up(service, rollout, standings, message!(ReleaseUntried), now),
                 false => Next::Wait(None),
             },
+            // People switch workstations off for the night, so that time does not count.
+            (None, None) if is_out_of_reach(rollout, standings) => {
+                thaw(service, rollout, standings.len(), upgrade_wait(rollout, now))
+            }
             (None, None) => Next::Change(end(rollout, standings, now)),
         };
     }
@@ -111,14 +115,14 @@ fn after_failover(store: &Store, service: &Service, now: ClusterTime) -> Option<
     is_stopped.then(|| known.unwrap_or(now + model::exec::MAX_LIFE))
 }
 
-/// Until when a rollout waits for agents to be upgraded. The wait is renewed, and shortened at its end.
+/// Until when a rollout waits for agents to be upgraded, or nodes to return. The wait is renewed, and shortened at its end.
 pub(super) fn upgrade_wait(rollout: &Rollout, now: ClusterTime) -> ClusterTime {
     rollout.counts_from.filter(|until| *until > now).unwrap_or(now + UPGRADE_WAIT)
 }
 
 /// Whether no replica has been healthy with the release: all are on nodes that are paused or on
-/// servers that are down. Nobody waits for workstations, which are off for the night, for the nodes
-/// of a global service, or on a way back for what does not serve anyway.
+/// servers that are down. Workstations and global services are [out of reach](is_out_of_reach) instead, and
+/// a way back does not wait for what does not serve anyway.
 fn is_untried(service: &Service, rollout: &Rollout, standings: &[Standing<'_>]) -> bool {
     let is_behind = |standing: &Standing<'_>| {
         let is_paused = standing.is_blocked() && !standing.seen.is_lost;
@@ -126,6 +130,15 @@ fn is_untried(service: &Service, rollout: &Rollout, standings: &[Standing<'_>]) 
         standing.is_excluded() && standing.failure.is_none() && (is_paused || is_down)
     };
     service.spec.mode != Mode::Global && !standings.is_empty() && standings.iter().all(is_behind)
+}
+
+/// Whether all replicas are on nodes that are down, and none of them has been healthy with the release.
+fn is_out_of_reach(rollout: &Rollout, standings: &[Standing<'_>]) -> bool {
+    let is_behind = |it: &Standing<'_>| {
+        (it.is_excluded() && it.seen.is_lost && it.failure.is_none())
+            && !it.stays.is_some_and(|task| task.observed.is_healthy())
+    };
+    rollout.state == RolloutState::Updating && !standings.is_empty() && standings.iter().all(is_behind)
 }
 
 pub(super) fn is_late(rollout: &Rollout, now: ClusterTime) -> bool {
@@ -225,7 +238,9 @@ fn fail(
 ) -> Next {
     match service.spec.update.failure_action {
         FailureAction::Continue => Next::Go,
-        FailureAction::Rollback | FailureAction::Pause => give_up(service, rollout, standings, failure, now),
+        FailureAction::Rollback | FailureAction::Pause | FailureAction::Auto => {
+            give_up(service, rollout, standings, failure, now)
+        }
     }
 }
 
@@ -293,7 +308,13 @@ pub(super) fn give_up(
     now: ClusterTime,
 ) -> Next {
     match service.spec.update.failure_action {
-        FailureAction::Rollback => give_back(service, rollout, standings, why, now),
+        FailureAction::Auto if rollout.is_unfinished() && service.is_held_by_migration() => {
+            stop(rollout, why.and(message!(ReleaseMigrated)), now)
+        }
+        FailureAction::Auto if rollout.is_unfinished() && standings.iter().any(|it| it.changed_data) => {
+            stop(rollout, why.and(message!(ReleaseChangedData)), now)
+        }
+        FailureAction::Rollback | FailureAction::Auto => give_back(service, rollout, standings, why, now),
         FailureAction::Pause | FailureAction::Continue => stop(rollout, why, now),
     }
 }

@@ -117,6 +117,11 @@ fn sort_out<'a>(
     (stays, goes, surplus)
 }
 
+fn has_changed_data(store: &Store, service: &Service, slot: Slot) -> bool {
+    let mut changers = store.tasks_of_slot(service.id, slot).filter(|task| task.observed.changed_data);
+    changers.any(|task| Some(task.template) > service.previous_template())
+}
+
 /// Whether a task is not older than the rollout, and is not known to be healthy.
 fn is_untried(store: &Store, service: &Service, task: &Task) -> bool {
     (!task.observed.is_healthy() || is_on_lost_node(store, task))
@@ -192,6 +197,8 @@ pub(super) struct Standing<'a> {
     pub(super) tries: usize,
     /// Why the new template failed here.
     pub(super) failure: Option<Message>,
+    /// A replica of this release, or of one that a rollback would skip, has changed its data.
+    pub(super) changed_data: bool,
     /// When to look again.
     pub(super) next_look: Option<ClusterTime>,
 }
@@ -245,6 +252,7 @@ impl<'a> Standing<'a> {
             tries: 0,
             failure: None,
             next_look: None,
+            changed_data: has_changed_data(pass.store, service, slot),
         };
         standing.watch(pass, service, &tasks, arrival.task, waited);
         let may_lack_room = standing.may_lack_room(pass.store, service, &tasks, may_skip);
@@ -371,20 +379,19 @@ impl<'a> Standing<'a> {
             self.seen.held || rollout.is_some_and(|rollout| !is_brought(pass.store, rollout, task));
     }
 
-    /// A container that nothing checks, and that ended by itself while its replica was watched: how
-    /// it was started does not matter, the next one is no better.
+    /// A container that ended by itself before it was ready, or while its replica was watched. The next one
+    /// would be no better, and its restart delay may be long.
     fn early_end(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<Message> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.seen.held)?;
         let brought = task.template == rollout.target && task.created >= rollout.begun();
-        let container = &service.template_of(task.template).filter(|_| brought)?.container;
-        if container.is_checked() || task.observed.health != Health::None {
+        if !brought {
             return None;
         }
         // A time that is raised while a person decides does not make early what ended long ago.
         let released = service.release(rollout.target).filter(|_| slots::awaits_decision(rollout));
         let monitor = service.spec.update.monitor;
         let monitor = released.map_or(monitor, |it| monitor.min(it.spec.update.monitor));
-        let early = |attempt: &&Attempt| attempt.ran < monitor && !attempt.exit.is_from_outside();
+        let early = |attempt: &&Attempt| attempt.ended_within(monitor) && !attempt.exit.is_from_outside();
         let Attempt { ran, exit, .. } = task.observed.attempts.iter().find(early)?;
         let cause = if exit.message.is_empty() {
             message!(ExitCode { code: exit.code })

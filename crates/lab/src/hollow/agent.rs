@@ -152,6 +152,9 @@ impl Agent {
                 Action::Probe { probe, .. } => {
                     self.core.handle_event(Event::Probed { probe, answer: Ok(()) }, now);
                 }
+                Action::ScanData { task, container, .. } => {
+                    self.core.handle_event(Event::DataScanned { task, container, is_changed: false }, now);
+                }
                 Action::ListPorts { task, container } => {
                     let listeners = agent_core::listening::Listeners::Hidden;
                     self.core.handle_event(Event::PortsListed { task, container, listeners }, now);

@@ -70,9 +70,9 @@ pub(crate) struct Sent {
 /// A hash of the fields that can change while the task stays the same; `None` if none of them is set.
 fn settings_hash(assignment: &Assignment) -> Option<u64> {
     let Assignment { data, target_ports, .. } = assignment;
-    (data.is_required || !target_ports.is_empty()).then(|| {
+    (data.is_required || !data.watched.is_empty() || !target_ports.is_empty()).then(|| {
         let mut hash = Fnv::new();
-        hash.write(&[data.is_required.into()]);
+        hash.write(&[data.is_required.into(), data.watched.is_empty().into()]);
         target_ports.iter().for_each(|port| hash.write(&port.to_be_bytes()));
         hash.finish_mixed()
     })

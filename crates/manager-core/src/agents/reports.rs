@@ -1,5 +1,7 @@
 //! What agents report: heartbeats stay with the leader, transitions go into the log once, folded per task.
 
+use std::time::Duration;
+
 use model::{
     command::Command,
     id::NodeId,
@@ -123,6 +125,7 @@ impl Agents {
             // An older manager would skip these fields, and hold another state than the leader.
             if is_upgrading {
                 observed.listening = None;
+                observed.attempts.iter_mut().for_each(|attempt| attempt.startup = Duration::ZERO);
             }
             if is_upgrading && observed.storage != task.observed.storage {
                 session.withheld.insert(id, observed.clone());

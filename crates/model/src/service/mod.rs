@@ -491,7 +491,7 @@ impl Service {
     /// Whether only a person may take its newest release back: that came with a migration, and the
     /// service pauses where a release fails.
     pub fn is_held_by_migration(&self) -> bool {
-        self.spec.update.failure_action == FailureAction::Pause
+        self.spec.update.failure_action.pauses_after_migration()
             && !self.migrations_after(self.release_before()).is_empty()
     }
 

@@ -189,12 +189,26 @@ impl ServiceSpec {
 #[serde(rename_all = "kebab-case")]
 pub enum FailureAction {
     /// Stop here and wait for a person.
-    #[default]
     Pause,
     /// Go on with the next slot.
     Continue,
     /// Return to the previous template.
     Rollback,
+    /// Return to the previous template, but pause if a migration has run or a new replica has changed its data.
+    #[default]
+    Auto,
+}
+
+impl FailureAction {
+    /// Whether this is the default, which is not stored.
+    pub fn is_auto(&self) -> bool {
+        *self == Self::Auto
+    }
+
+    /// Whether only a person may take back a release that came with a migration.
+    pub fn pauses_after_migration(self) -> bool {
+        matches!(self, Self::Pause | Self::Auto)
+    }
 }
 
 /// A number of replicas, or a part of them: `2` or `10%`.
@@ -319,6 +333,7 @@ pub struct UpdatePolicy {
     /// How long a new replica may take to become healthy.
     pub progress_deadline: Duration,
     /// What happens when more fail than may.
+    #[serde(skip_serializing_if = "FailureAction::is_auto")]
     pub failure_action: FailureAction,
     /// So many slots may fail and are given up before that happens.
     pub max_failures: Share,
@@ -355,7 +370,7 @@ impl Default for UpdatePolicy {
             // An image that ends at once is seen before the next replica follows.
             monitor: Duration::from_secs(5),
             progress_deadline: Duration::from_secs(600),
-            failure_action: FailureAction::Pause,
+            failure_action: FailureAction::Auto,
             max_failures: Share::Count(0),
             deadline: None,
             canary: None,
@@ -473,6 +488,11 @@ impl Rollout {
                 Some(Reason::ReplicasSkipped { .. } | Reason::ReplicasFailed { skipped: 1.., .. })
             )
         })
+    }
+
+    /// Whether the rollout is paused because the previous release may not work with the data any more.
+    pub fn is_held_by_data(&self) -> bool {
+        self.state == RolloutState::Paused && self.message.has(ReasonCode::ReleaseChangedData)
     }
 
     /// Whether the rollout is done although replicas failed, as its policy allows.

@@ -102,6 +102,9 @@ pub struct SlotData {
     /// Set until the first container of a new release has run, if the slot's data is protected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<Box<PreviousRun>>,
+    /// Paths in the container at which a change of any file prevents the automatic rollback of the task's release.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub watched: Vec<String>,
 }
 
 /// Where the previous release of a single replica had its data. Only the agent can tell whether the

@@ -131,8 +131,18 @@ pub struct Attempt {
     pub container: String,
     /// How long the process ran.
     pub ran: Duration,
+    /// How much of that time passed before the container was first ready.
+    #[serde(skip_serializing_if = "Duration::is_zero")]
+    pub startup: Duration,
     /// How it ended.
     pub exit: Exit,
+}
+
+impl Attempt {
+    /// Whether the container ended before it had been ready for so long.
+    pub fn ended_within(&self, time: Duration) -> bool {
+        self.ran.saturating_sub(self.startup) < time || (!self.startup.is_zero() && self.startup >= self.ran)
+    }
 }
 
 /// A port as the engine bound it.
@@ -189,6 +199,10 @@ pub struct Observed {
     /// Connections to other ports of its service are refused meanwhile. `None`: any port may be open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listening: Option<Box<[u16]>>,
+    /// A file below the [watched paths](crate::service::storage::SlotData::watched) has changed since the task
+    /// began, or its node cannot tell.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub changed_data: bool,
 }
 
 impl Observed {

@@ -127,6 +127,7 @@ fn clip(observed: &Observed, images: &mut Texts) -> Observed {
         ports: observed.ports.iter().take(MAX_PORTS).copied().collect(),
         addresses: observed.addresses.iter().take(MAX_NETWORKS).copied().collect(),
         storage: observed.storage.as_deref().map(clip_storage).map(Box::new),
+        changed_data: observed.changed_data,
         listening: observed.listening.clone().filter(|ports| ports.len() <= MAX_LISTENING),
     }
 }
@@ -144,6 +145,7 @@ fn clip_attempt(attempt: &Attempt) -> Attempt {
         number: attempt.number,
         container: clip_text(&attempt.container),
         ran: attempt.ran,
+        startup: attempt.startup,
         exit: clip_exit(&attempt.exit),
     }
 }

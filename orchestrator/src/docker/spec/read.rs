@@ -119,7 +119,8 @@ fn update(given: &Fields<'_>) -> UpdatePolicy {
     // Go writes 0 for "not said".
     update.monitor = given.duration("Monitor").filter(|time| !time.is_zero()).unwrap_or(update.monitor);
     update.failure_action = match given.text("FailureAction").as_deref() {
-        None | Some("pause") => FailureAction::Pause,
+        None => FailureAction::Auto,
+        Some("pause") => FailureAction::Pause,
         Some("continue") => FailureAction::Continue,
         Some("rollback") => FailureAction::Rollback,
         Some(other) => {

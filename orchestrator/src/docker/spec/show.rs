@@ -60,7 +60,7 @@ fn update(spec: &ServiceSpec) -> Value {
         "FailureAction": match failure_action {
             FailureAction::Pause => "pause",
             FailureAction::Continue => "continue",
-            FailureAction::Rollback => "rollback",
+            FailureAction::Rollback | FailureAction::Auto => "rollback",
         },
         "Monitor": nanos(*monitor),
         "MaxFailureRatio": ratio,

@@ -4,11 +4,10 @@
 use model::{
     registry::is_named,
     request::ApiError,
-    service::{FailureAction, ImagePin, ServiceSpec},
+    service::{ImagePin, ServiceSpec},
     stack::DIGEST,
     traffic::route::IngressPort,
 };
-use serde_json::Value;
 
 /// Takes out of `next` what only differs between the two clients, and returns a warning if its
 /// replicas or its update policy change all the same. `pin`: what the present image means. `given`:
@@ -19,7 +18,7 @@ use serde_json::Value;
 pub fn after_orchctl(
     present: &ServiceSpec,
     pin: Option<&ImagePin>,
-    given: &Value,
+
     next: &mut ServiceSpec,
 ) -> Result<Option<String>, ApiError> {
     // `docker service update` keeps the labels that it finds.
@@ -37,10 +36,7 @@ pub fn after_orchctl(
     }
     // `orchctl stack drift` compares with it.
     next.labels.insert(DIGEST.to_owned(), digest.clone());
-    // Where a file does not say, orchctl rolls back and docker pauses.
-    if given["UpdateConfig"]["FailureAction"].as_str().is_none_or(str::is_empty) {
-        next.update.failure_action = FailureAction::Rollback;
-    }
+
     // Docker writes the digest behind the tag, which here is kept beside the declaration.
     let (tag, image) = (&present.template.container.image, &next.template.container.image);
     let digest_of = |image: &str| image.rsplit_once('@').map(|(_, digest)| digest.to_owned());

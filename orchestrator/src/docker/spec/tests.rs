@@ -400,13 +400,8 @@ fn a_stack_of_orchctl_keeps_its_routes_and_replicas_when_docker_deploys_it() {
     let pin = model::service::ImagePin::Digest("web@sha256:11".into());
     let deployed = |image: &str, mut next: ServiceSpec| {
         next.template.container.image = image.into();
-        stack::after_orchctl(
-            &present,
-            Some(&pin),
-            &json!({ "UpdateConfig": { "FailureAction": "pause" } }),
-            &mut next,
-        )
-        .map(|warning| (next == present, warning.is_some()))
+        stack::after_orchctl(&present, Some(&pin), &mut next)
+            .map(|warning| (next == present, warning.is_some()))
     };
     assert_eq!(deployed("web:1@sha256:11", ours()), Ok((true, false)));
     assert_eq!(deployed("web:1@sha256:22", ours()), Ok((false, true)));

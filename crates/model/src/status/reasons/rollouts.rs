@@ -83,11 +83,14 @@ macro_rules! rollouts { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
          update";
     ReleaseChanged { service: String, release: String, by: String } =>
         "service \"{service}\" has come to release {release}{by} meanwhile";
+    ReleaseChangedData =>
+        "the release is not rolled back, because a new replica has changed files of its data";
     ReleaseHookNeverSucceeded { release: String, name: String } =>
         "the pre-deploy hook of release {release} of service \"{name}\" never succeeded, and a way back \
          runs none: deploy its image instead";
     ReleaseIsCurrent { name: String, release: String } =>
         "service \"{name}\" has the contents of release {release} already";
+    ReleaseMigrated => "the release is not rolled back, because its migration has run";
     ReleaseNotKept { name: String, release: String, kept: String } =>
         "service \"{name}\" has no release {release} any more; kept are {kept}";
     ReleaseNotUnderWay { release: String, service: String } =>
