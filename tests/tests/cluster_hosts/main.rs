@@ -36,7 +36,11 @@ impl Site {
         }
         let cluster = Cluster::start(Plan::lab(3, 3)).expect("three managers and three nodes");
         cluster.load_mimic().expect("the mimic's images");
-        Some(Site { cluster })
+        let site = Site { cluster };
+        (0..3).for_each(|index| {
+            _ = site.ok(&["node", "update", site.node(index).name(), "--label-add", "site=lab"])
+        });
+        Some(site)
     }
 
     /// For tests that count replicas by node. On a busy machine a server counts as lost now and
@@ -81,6 +85,8 @@ impl Site {
     fn create(&self, name: &str, replicas: usize, flags: &[&str]) {
         let count = replicas.to_string();
         let mut args = vec!["service", "create", "--name", name, "--replicas", &count, "--quiet"];
+        // So that workstations get replicas too.
+        args.extend(["--constraint", "node.labels.site==lab"]);
         args.extend(flags);
         args.push(MIMIC_1);
         self.ok(&args);

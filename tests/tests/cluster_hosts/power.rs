@@ -49,7 +49,12 @@ fn slot_of_a_job_on_a_dead_host_runs_again_elsewhere_or_the_job_fails_as_it_says
     let lost = site.node(1).name().to_owned();
     let here = format!("node.hostname=={lost}");
     let create = |flags: &[&str]| {
-        site.ok(&[&["job", "create", "--detach"][..], flags, &[MIMIC_1]].concat());
+        site.ok(&[
+            &["job", "create", "--detach", "--constraint", "node.labels.site==lab"][..],
+            flags,
+            &[MIMIC_1],
+        ]
+        .concat());
     };
     create(&["--name", "again", "--completions", "3", "--on-lost", "run-again"]);
     create(&["--name", "once", "--on-lost", "fail", "--constraint", &here]);

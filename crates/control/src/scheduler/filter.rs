@@ -99,13 +99,19 @@ pub(crate) fn lasting(nodes: &mut Nodes, template: &TaskTemplate, only: Option<u
     for constraint in others {
         filtered.keep(|| message!(ConstraintNotMet { constraint }), nodes.admitted(constraint));
     }
+    // A task that has to run on one node, as for its data, may do so on a workstation.
+    if only.is_none() && !template.asks_for_workstations() && !nodes.servers.is_empty() {
+        filtered.keep(|| message!(NodeIsWorkstation), &nodes.servers);
+    }
     filtered.keep(|| message!(NodeWithoutEngine), &nodes.engine);
     filtered
 }
 
 /// The nodes that [`lasting`] leaves, without the counts; kept from one class to the next.
 pub(crate) fn candidates(nodes: &mut Nodes, template: &TaskTemplate) -> Arc<Bits> {
-    nodes.lasting(&template.placement.constraints, |nodes| lasting(nodes, template, None).nodes)
+    nodes.lasting(&template.placement.constraints, template.asks_for_workstations(), |nodes| {
+        lasting(nodes, template, None).nodes
+    })
 }
 
 /// Removes the nodes that secrets, a lease, an outdated agent, a published port or the

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use model::node::NodeClass;
 use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeState, counted::Counts},
@@ -55,6 +56,7 @@ pub(crate) struct Nodes {
     pub(crate) ready: Bits,
     pub(crate) active: Bits,
     pub(crate) engine: Bits,
+    pub(crate) servers: Bits,
     /// Whose agents keep secrets and configs in memory.
     pub(crate) files: Bits,
     /// Whose agents are not outdated.
@@ -64,8 +66,9 @@ pub(crate) struct Nodes {
     /// Whose agents say that a disk is full.
     pub(crate) full_disk: Bits,
     by_load: BTreeMap<u32, Level>,
-    /// The nodes that pass the lasting filters of a list of constraints; forgotten when a node changes.
-    lasting: BTreeMap<Vec<Constraint>, Arc<Bits>>,
+    /// The nodes that pass the lasting filters of a list of constraints, without and with workstations;
+    /// forgotten when a node changes.
+    lasting: BTreeMap<Vec<Constraint>, [Option<Arc<Bits>>; 2]>,
     constraints: BTreeMap<Constraint, Bits>,
     attributes: BTreeMap<Attribute, Values>,
     ports: BTreeMap<HostPort, BTreeMap<u32, u32>>,
@@ -167,6 +170,7 @@ impl Nodes {
         let is_active = node.spec.availability == Availability::Active;
         self.active.set(number, is_active || planted::is(Bug::AvailabilityIgnored));
         self.engine.set(number, node.facts.engine_ok);
+        self.servers.set(number, node.spec.class == NodeClass::Server);
         self.files.set(number, node.facts.files);
         let is_outdated =
             self.managers_version.is_some_and(|version| version.is_newer_than(&node.facts.agent));
@@ -190,7 +194,7 @@ impl Nodes {
         self.leave_load(number, 0);
         self.lasting.clear();
         let states = [&mut self.present, &mut self.ready, &mut self.active, &mut self.engine];
-        let abilities = [&mut self.files, &mut self.up_to_date, &mut self.full_disk];
+        let abilities = [&mut self.servers, &mut self.files, &mut self.up_to_date, &mut self.full_disk];
         for set in states.into_iter().chain(abilities) {
             set.remove(number);
         }
@@ -355,16 +359,18 @@ impl Nodes {
     pub(crate) fn lasting(
         &mut self,
         constraints: &[Constraint],
+        with_workstations: bool,
         make: impl FnOnce(&mut Self) -> Bits,
     ) -> Arc<Bits> {
-        if let Some(known) = self.lasting.get(constraints) {
-            return known.clone();
+        let place = usize::from(with_workstations);
+        if let Some(known) = self.lasting.get(constraints).and_then(|sets| sets[place].clone()) {
+            return known;
         }
         let made = Arc::new(make(self));
         if self.lasting.len() >= MAX_CACHED_SETS {
             self.lasting.clear();
         }
-        self.lasting.insert(constraints.to_vec(), made.clone());
+        self.lasting.entry(constraints.to_vec()).or_default()[place] = Some(made.clone());
         made
     }
 

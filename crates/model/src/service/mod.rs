@@ -132,6 +132,15 @@ pub struct TaskTemplate {
 }
 
 impl TaskTemplate {
+    /// Whether new replicas may go to workstations, which people switch off. A request for a device picks
+    /// nodes as a constraint does.
+    pub fn asks_for_workstations(&self) -> bool {
+        let container = &self.container;
+        self.placement.picks_nodes()
+            || !container.counted.is_empty()
+            || !container.security.devices.is_empty()
+    }
+
     /// Whether a task of the one would be the same with the other, on a node that both allow.
     pub fn differs_in_placement_at_most(&self, other: &Self) -> bool {
         let Self { container, placement: _, restart, force } = self;

@@ -165,6 +165,15 @@ pub struct Placement {
 }
 
 impl Placement {
+    /// Whether a constraint picks nodes. One that only excludes some, or names a platform, does not.
+    pub fn picks_nodes(&self) -> bool {
+        self.constraints.iter().any(|constraint| match constraint.attribute {
+            Attribute::Class => true,
+            Attribute::Os | Attribute::Arch => false,
+            _ => constraint.equal,
+        })
+    }
+
     /// Whether a node meets all constraints.
     pub fn admits(&self, node: &Node) -> bool {
         self.constraints.iter().all(|constraint| constraint.admits(node))

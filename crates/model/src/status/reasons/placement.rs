@@ -41,6 +41,7 @@ macro_rules! placement { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $ne
     NodeFailsPlatform { constraint: String } => "fails platform {constraint}";
     NodeHasOtherReplicaData => "with another replica's data";
     NodeHasResource { node: String, all: String, resource: String } => "{node} has {all} {resource}";
+    NodeIsWorkstation => "a workstation that no constraint asks for";
     NodeLacks { node: String, cause: Message } => "{node}: {cause}";
     NodeNotActive => "paused or drained";
     NodeNotInCluster { node: String } => "node {node} is not in the cluster";
