@@ -72,6 +72,8 @@ bugs! {
     NoAdoption,
     /// An agent that begins anew tells of a container before its probes have spoken.
     ProbesForgotten,
+    /// A replica that allows no second one is replaced as soon as its node is down.
+    PauseIsLoss,
     /// A container that is not ready is restarted.
     UnreadyRestarted,
     /// A create without an answer is not looked for before the next one.

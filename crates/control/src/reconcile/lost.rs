@@ -29,6 +29,7 @@ use model::{
     },
     status::Message,
 };
+use planted::Bug;
 use store::Store;
 
 use super::slot::{SlotTasks, is_healthy, is_on_lost_node, may_begin_elsewhere, node_of};
@@ -87,7 +88,9 @@ pub(crate) fn replace_at(
         return Some(after_silence(declared));
     }
     // A lease has its own time.
-    let waits = !may_overlap(store, service, task) && !lease::has_one(service, task);
+    let waits = !may_overlap(store, service, task)
+        && !lease::has_one(service, task)
+        && !planted::is(Bug::PauseIsLoss);
     let due = after_silence(if waits { EXCLUSIVE_LOST_AFTER } else { Duration::ZERO });
     let delay = down.get_or_init(|| DownServers::new(store)).delay_of(node);
     let serves = || store.replicas_of_service(service.id).any(|it| it.is_active() && is_healthy(store, it));

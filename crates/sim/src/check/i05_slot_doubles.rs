@@ -108,7 +108,8 @@ impl World {
                     .is_some_and(|task| task.is_active())
             };
             let paired = matches!(ids[..], [one, other] if self.checks.pairs.contains(one, other));
-            if paired && ids.iter().all(is_wanted) {
+            let is_exclusive = matches!(ids[..], [one, other] if self.checks.exclusive.contains(one, other));
+            if paired && !is_exclusive && ids.iter().all(is_wanted) {
                 // A rollout watches the new one for as long as it has to; what counts is how long the old one outlasts that.
                 self.checks.doubles.since.insert((service, slot), now);
             } else if now > since + BRIEFLY && calm {

@@ -35,6 +35,7 @@ mod i28_outdated;
 mod i29_empty_volumes;
 mod i30_local_data;
 mod i31_one_writer;
+mod i32_pauses;
 mod jobs;
 mod releases;
 mod rotation;
@@ -73,6 +74,8 @@ pub(crate) struct Checks {
     /// The states before it, of the last seconds.
     recent: VecDeque<(Time, Store)>,
     pairs: i04_slots::Pairs,
+    /// Replicas and their replacements that may not run side by side once both nodes are ready.
+    exclusive: i04_slots::Pairs,
     silence: i09_nodes_down::Silence,
     stamps: i17_stamps::Stamps,
     rejections: i15_bounds::Rejections,
@@ -104,6 +107,7 @@ impl Checks {
             slots: BTreeMap::new(),
             recent: VecDeque::new(),
             pairs: i04_slots::Pairs::default(),
+            exclusive: i04_slots::Pairs::default(),
             silence: i09_nodes_down::Silence::default(),
             stamps: i17_stamps::Stamps::default(),
             rejections: i15_bounds::Rejections::default(),
@@ -242,6 +246,7 @@ impl World {
             self.check_rejections(before, store);
             self.check_stops(before, store);
             self.check_room(before, store);
+            self.check_pauses(before, store);
             self.check_fetched(before, store);
             self.check_readiness(before, store);
             self.check_nodes_down(before, store);

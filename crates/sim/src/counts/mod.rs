@@ -108,6 +108,7 @@ fn report(site: &Site, task: TaskId) -> Event {
         number: 1,
         container: running(task, 1).container,
         ran: Duration::from_secs(60),
+        startup: Duration::ZERO,
         exit: model::service::task::Exit { code: 1, ..Default::default() },
     }];
     let message = AgentMessage::Report(vec![TaskReport { task, observed }]);
