@@ -16,6 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::ground::Ground;
 use super::namespace;
+use super::pause;
 use super::switch::{Direction, Switch};
 use super::system;
 use crate::command::{call, run};
@@ -305,6 +306,21 @@ impl Host {
     pub fn power_off(&self) -> Result<()> {
         self.cut()?;
         self.place.halt()
+    }
+
+    /// Pauses the host for so long, as a hypervisor does: its processes and containers stand still, and its
+    /// link is silent.
+    ///
+    /// # Errors
+    /// The host is off.
+    pub fn pause(&self, time: Duration) -> Result<()> {
+        let init = self.place.held().as_ref().map(|init| init.pid).context("the host is off")?;
+        self.cut()?;
+        let paused = pause::stop(init);
+        std::thread::sleep(time);
+        let restored = self.restore();
+        drop(paused?);
+        restored
     }
 
     /// Boots the host again with the disk that it had, without starting its engine or daemons.

@@ -15,6 +15,7 @@
 mod ground;
 pub mod host;
 pub mod namespace;
+mod pause;
 pub mod switch;
 pub mod system;
 

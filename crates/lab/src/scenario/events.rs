@@ -19,6 +19,16 @@ pub struct Choice {
     pub debug: bool,
 }
 
+impl Choice {
+    /// Whether an event is to be played.
+    pub fn includes<S>(&self, event: &Event<S>) -> bool {
+        match &self.only[..] {
+            [] => event.short || !self.short,
+            only => only.iter().any(|only| event.name.contains(only.as_str())),
+        }
+    }
+}
+
 /// Something that happens to a stage.
 pub struct Event<S> {
     pub name: &'static str,
@@ -86,11 +96,7 @@ pub fn play<S>(
     choice: &Choice,
     live_through: impl Fn(&Event<S>) -> Result<Cost>,
 ) -> Result<usize> {
-    let wanted = |event: &&Event<S>| match &choice.only[..] {
-        [] => event.short || !choice.short,
-        only => only.iter().any(|only| event.name.contains(only.as_str())),
-    };
-    let chosen: Vec<_> = events.iter().filter(wanted).collect();
+    let chosen: Vec<_> = events.iter().filter(|event| choice.includes(event)).collect();
     let names = || events.iter().map(|event| event.name).collect::<Vec<_>>().join("\n  ");
     ensure!(!chosen.is_empty(), "no such event; there are\n  {}", names());
     let mut missed = 0;

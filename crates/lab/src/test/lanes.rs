@@ -120,7 +120,7 @@ fn real_programs() -> Vec<Lane> {
         ),
         command(
             "java",
-            "a WildFly application recovers from a killed JVM and a killed database",
+            "a WildFly from a plain Compose file recovers from a killed JVM, a killed database and paused hosts",
             "scenario java --debug --short",
         ),
     ]
@@ -188,6 +188,12 @@ fn full() -> Vec<Lane> {
             "faults",
             "the dashboard names the cause of full disks, taken ports and lost nodes",
             Step::Lab("scenario faults --debug --short"),
+        ),
+        added(
+            6,
+            "java-guide",
+            "a WildFly with the probes of the Java guide recovers from a killed database",
+            Step::Lab("scenario java --debug --short --only=remedy"),
         ),
         added(
             3,

@@ -19,12 +19,13 @@ const CHECKSUM: &str = "dd615f2d0d9864683fd45827dd78a3e7fed2b0ee84e1a758ad571fc6
 const COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
 const SUITE: &str = "bookworm";
 /// Java, the database, its driver, and what their scripts call.
-const PACKAGES: [&str; 9] = [
+const PACKAGES: [&str; 10] = [
     "openjdk-17-jre-headless",
     "mariadb-server-core",
     "mariadb-client-core",
     "libmariadb-java",
     "coreutils",
+    "curl",
     "dash",
     "grep",
     "procps",

@@ -1,8 +1,9 @@
-//! `scenario java`: a WildFly with its database lives through a site's week, declared with the commands of docs/java.md and helped by
-//! nobody; what each event cost a beamline that writes all the time.
+//! `scenario java`: a WildFly with its database lives through a site's week, helped by nobody; what each event cost a
+//! beamline that writes all the time. It runs first from a [plain] Compose file, then with the commands of docs/java.md.
 
 mod beamline;
 pub mod image;
+mod plain;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -25,7 +26,7 @@ const PORT: u16 = 80;
 /// For whatever has to come back by itself; on a busy machine several JVMs take their time.
 const RECOVERY: Duration = Duration::from_secs(300);
 /// Between an event and the next one, and until it is sure that nothing is lost any more.
-const CALM: Duration = Duration::from_secs(2);
+const CALM: Duration = Duration::from_secs(4);
 
 /// Options of `scenario java`.
 #[derive(Args, Debug, Clone)]
@@ -37,11 +38,28 @@ pub struct Options {
     releases: usize,
 }
 
+/// One way to declare the application, and what happens to it.
+struct Site {
+    application: &'static str,
+    database: &'static str,
+    replicas: fn(&Options) -> usize,
+    set_up: fn(&Cluster, &Options) -> Result<()>,
+    events: &'static [Event<Stage>],
+}
+
+const GUIDE: Site = Site {
+    application: APPLICATION,
+    database: DATABASE,
+    replicas: Options::replicas,
+    set_up: follow_guide,
+    events: &EVENTS,
+};
+
 /// What happens in a site's week. In the short form there are two nodes with a replica each.
 const EVENTS: [Event<Stage>; 9] = [
-    Event { name: "JVM killed", short: true, lost: Some(0), act: |stage| stage.hurt("KILL") },
+    Event { name: "JVM killed", short: false, lost: Some(0), act: |stage| stage.hurt("KILL") },
     Event { name: "JVM frozen", short: false, lost: Some(2), act: |stage| stage.hurt("STOP") },
-    Event { name: "database killed, no remedy", short: true, lost: None, act: without_remedy },
+    Event { name: "database killed, no remedy", short: false, lost: None, act: without_remedy },
     Event { name: "database away for a minute", short: false, lost: None, act: away },
     Event { name: "database killed, with the remedy", short: false, lost: None, act: with_remedy },
     Event { name: "good releases, and back", short: false, lost: Some(0), act: released },
@@ -52,6 +70,7 @@ const EVENTS: [Event<Stage>; 9] = [
 
 /// Everything that an event needs.
 struct Stage {
+    site: &'static Site,
     beamline: Writer,
     cluster: Cluster,
     options: Options,
@@ -64,34 +83,56 @@ struct Stage {
 /// # Errors
 /// It cannot be set up, or something does not come back.
 pub fn run(options: &Options) -> Result<ExitCode> {
-    let archive = image::archive()?;
+    let is_chosen = |site: &&Site| site.events.iter().any(|event| options.choice.includes(event));
+    let sites: Vec<&'static Site> = [&plain::SITE, &GUIDE].into_iter().filter(is_chosen).collect();
+    ensure!(!sites.is_empty(), "no event has such a name");
+    let mut faults = 0;
+    for site in sites {
+        faults += run_site(site, options)?;
+    }
+    Ok(if faults == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn follow_guide(cluster: &Cluster, options: &Options) -> Result<()> {
+    let commands =
+        ["network create", "secret create", "service create --name mariadb", "service create --name ispyb"];
+    commands.into_iter().try_for_each(|command| ok(&type_in(cluster, options, command)?))
+}
+
+/// Returns how many rows were lost and marks were missed.
+fn run_site(site: &'static Site, options: &Options) -> Result<usize> {
+    let (archive, replicas) = (image::archive()?, (site.replicas)(options));
     let cluster =
         Cluster::start(Plan { release: !options.choice.debug, ..Plan::lab(1, options.replicas()) })?;
     cluster.load(&archive)?;
     std::fs::write(cluster.dir().join("password.txt"), "a secret of the site")?;
-    for command in ["network create", "secret create", "service create --name mariadb"] {
-        ok(&type_in(&cluster, options, command)?)?;
-    }
-    let began = Instant::now();
-    ok(&type_in(&cluster, options, "service create --name ispyb")?)?;
-    cluster.wait_healthy(APPLICATION, options.replicas(), RECOVERY)?;
-    let start = began.elapsed();
+    (site.set_up)(&cluster, options)?;
+    cluster.wait_healthy(site.application, replicas, RECOVERY)?;
+    let start = start_time(&cluster, site.application)?;
     let beamline = beamline::start(&cluster, (cluster.lab().host(0).address(), PORT).into());
-    let stage = Stage { beamline, cluster, options: options.clone(), start };
+    let stage = Stage { site, beamline, cluster, options: options.clone(), start };
     println!(
-        "a write every 0.2 s, 3 s patience, no second try; {} JVMs started in {:.1} s",
-        options.replicas(),
+        "a write every 0.2 s, 3 s patience, no second try; {replicas} JVMs started in {:.1} s",
         start.as_secs_f64()
     );
-    let missed = play(&EVENTS, &options.choice, |event| {
-        live_through(&stage, event).with_context(|| stage.cluster.ctl().say(&["why", APPLICATION]).all())
+    let missed = play(site.events, &options.choice, |event| {
+        live_through(&stage, event).with_context(|| stage.cluster.ctl().say(&["why", site.application]).all())
     })?;
     let gone = stage.missing_rows()?;
     println!(
         "{} rows stored, {gone} of them are not there; {missed} marks missed",
         stage.acknowledged().len()
     );
-    Ok(if gone + missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(gone + missed)
+}
+
+/// How long the slowest replica of a service took from its container's start until it was healthy.
+fn start_time(cluster: &Cluster, service: &str) -> Result<Duration> {
+    let rows = cluster.ctl().json(&["ps", "--service", service])?;
+    let micros =
+        |task: &serde_json::Value| task["healthy_since"].as_u64()?.checked_sub(task["since"].as_u64()?);
+    let tasks = rows.as_array().into_iter().flatten().map(|row| &row["task"]);
+    tasks.filter_map(micros).max().map(Duration::from_micros).context("no replica is healthy")
 }
 
 fn live_through(stage: &Stage, event: &Event<Stage>) -> Result<Cost> {
@@ -143,12 +184,25 @@ impl Stage {
         type_in(&self.cluster, &self.options, words)
     }
 
-    /// Waits until everything is as it was declared and the beamline writes.
+    /// Waits until everything is as it was declared, and the beamline has lost no write for a while.
     fn settle(&self) -> Result<()> {
-        self.cluster.wait_healthy(DATABASE, 1, RECOVERY)?;
-        self.cluster.wait_healthy(APPLICATION, self.options.replicas(), RECOVERY)?;
-        let (since, _) = self.beamline.accepted(Instant::now(), RECOVERY)?;
-        self.beamline.accepted(since + CALM, RECOVERY).map(drop)
+        let replicas = (self.site.replicas)(&self.options);
+        self.cluster.wait_healthy(self.site.database, 1, RECOVERY)?;
+        self.cluster.wait_healthy(self.site.application, replicas, RECOVERY)?;
+        self.working_since(Instant::now())?;
+        self.cluster.wait_one_per_slot(self.site.application, replicas, RECOVERY)?;
+        self.cluster.wait_healthy(self.site.application, replicas, RECOVERY).map(drop)
+    }
+
+    /// Waits until no write has been lost for [`CALM`]; returns when the first of these was sent. With
+    /// one dead replica of two, every other write is still accepted.
+    fn working_since(&self, since: Instant) -> Result<Instant> {
+        tests::wait::until("writes without a loss", RECOVERY, || {
+            let writes = self.beamline.writes();
+            let good = writes.iter().rev().take_while(|write| write.sent >= since && write.answer.is_ok());
+            let (first, last) = (good.last()?.sent, writes.last()?.sent);
+            (last >= first + CALM).then_some(first)
+        })
     }
 
     /// The replica that the beamline has its session with.
@@ -159,7 +213,8 @@ impl Stage {
 
     /// The running replicas, by the host name that the application reports.
     fn by_host_name(&self) -> Result<BTreeMap<String, Container>> {
-        let running = self.cluster.containers(APPLICATION).into_iter().filter(|found| found.running);
+        let running =
+            self.cluster.containers(self.site.application).into_iter().filter(|found| found.running);
         let named = running.map(|found| {
             let (node, _) = self.cluster.locate(&found)?;
             Ok((node.engine().inspect(&found.id, "{{.Config.Hostname}}")?, found))
@@ -188,12 +243,12 @@ impl Stage {
             let running = self.cluster.containers(&gone.service).into_iter().filter(|found| found.running);
             running.into_iter().all(|found| found.id != gone.id).then_some(())
         })?;
-        let count = if gone.service == DATABASE { 1 } else { self.options.replicas() };
+        let count = if gone.service == self.site.database { 1 } else { (self.site.replicas)(&self.options) };
         self.cluster.wait_healthy(&gone.service, count, RECOVERY).map(drop)
     }
 
     fn database(&self) -> Result<Container> {
-        let running = self.cluster.containers(DATABASE).into_iter().find(|found| found.running);
+        let running = self.cluster.containers(self.site.database).into_iter().find(|found| found.running);
         running.context("the database runs")
     }
 
@@ -208,15 +263,16 @@ impl Stage {
     /// The database is back; how long until writes are accepted.
     fn accepted_again(&self, limit: Duration) -> Result<Vec<Figure>> {
         let returned = Instant::now();
-        let (accepted, _) = self.beamline.accepted(returned, RECOVERY)?;
+        let accepted = self.working_since(returned)?;
         let again = Figure::new("accepted again after its return", accepted - returned).within(limit);
-        self.cluster.wait_healthy(APPLICATION, self.options.replicas(), RECOVERY)?;
+        self.cluster.wait_healthy(self.site.application, (self.site.replicas)(&self.options), RECOVERY)?;
         Ok(vec![again, Figure::new("all healthy", returned.elapsed())])
     }
 
     /// The containers of the application.
     fn replicas(&self) -> BTreeSet<String> {
-        let running = self.cluster.containers(APPLICATION).into_iter().filter(|found| found.running);
+        let running =
+            self.cluster.containers(self.site.application).into_iter().filter(|found| found.running);
         running.map(|found| found.id).collect()
     }
 
