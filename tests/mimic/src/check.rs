@@ -60,11 +60,27 @@ pub fn resolve(name: &str) -> ExitCode {
     }
 }
 
-fn get(address: &str, path: &str) -> Result<(u16, String), String> {
+/// Exits 0 when `address` accepts a connection.
+pub fn connect(address: &str) -> ExitCode {
+    let open = |found| TcpStream::connect_timeout(&found, PATIENCE).map_err(|error| error.to_string());
+    match socket_address(address).and_then(open) {
+        Ok(_) => ExitCode::SUCCESS,
+        Err(problem) => {
+            eprintln!("mimic: {address}: {problem}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn socket_address(address: &str) -> Result<SocketAddr, String> {
     let (host, port) = address.rsplit_once(':').ok_or_else(|| format!("{address} is not HOST:PORT"))?;
     let port: u16 = port.parse().map_err(|_| format!("{address} is not HOST:PORT"))?;
     let found = resolve::addresses(host)?;
-    let address = SocketAddr::from((*found.first().ok_or_else(|| format!("{host} has no address"))?, port));
+    Ok(SocketAddr::from((*found.first().ok_or_else(|| format!("{host} has no address"))?, port)))
+}
+
+fn get(address: &str, path: &str) -> Result<(u16, String), String> {
+    let address = socket_address(address)?;
     let ask = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;

@@ -31,6 +31,9 @@ const USAGE: &str = "usage: mimic [serve]
        mimic check [PATH]      exit 0 when PATH answers 200 (default: the schema status, which must not be broken)
        mimic get HOST:PORT PATH  print the answer's body, exit 0 when it is 200
        mimic resolve NAME      print the name's addresses, one a line
+       mimic connect HOST:PORT exit 0 when a connection is accepted, as wait-for-port scripts do
+       mimic late MS           serve, but open the port only after so long
+       mimic write FILE        write the file and fail, as a release that dies in its own upgrade
        mimic work MS CODE [WORD…]  print the words, work for so long, complain if the code is not 0, end with it
        mimic lines COUNT       print so many numbered lines of 100 bytes
        mimic alone FILE        serve with a lock on the file, and add a line to it: for how many ms another one had the lock
@@ -62,6 +65,18 @@ fn run(words: &[&str]) -> ExitCode {
         ["check", path] => check::healthy(path),
         ["get", address, path] => check::print(address, path),
         ["resolve", name] => check::resolve(name),
+        ["connect", address] => check::connect(address),
+        ["late", time] => time.parse().map_or_else(
+            |_| usage(),
+            |time| {
+                std::thread::sleep(std::time::Duration::from_millis(time));
+                serve()
+            },
+        ),
+        ["write", file] => {
+            drop(std::fs::write(file, "changed"));
+            ExitCode::FAILURE
+        }
         ["work", time, code, said @ ..] => work(time, code, said),
         ["lines", count] => count.parse::<u32>().map_or_else(
             |_| usage(),

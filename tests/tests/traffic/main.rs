@@ -2,6 +2,7 @@
 //! replicas come, go and die.
 
 mod certificates;
+mod defaults;
 mod host_names;
 mod ingress;
 mod networks;
