@@ -445,7 +445,7 @@ fn a_new_replica_that_has_crashed_has_to_run_for_the_monitor_time() {
 }
 
 #[test]
-fn the_first_attempt_of_a_new_service_is_watched_for_a_moment_unless_a_check_has_passed() {
+fn a_new_service_is_watched_for_the_monitor_time_once_it_is_ready() {
     let (began, first) = (std::time::Instant::now(), Expected { first: true, ..Expected::default() });
     let watched = |health| {
         let mut task = running(1, 1);
@@ -453,7 +453,10 @@ fn the_first_attempt_of_a_new_service_is_watched_for_a_moment_unless_a_check_has
         let view = view_of(service(1), vec![task], Vec::new());
         Watched::default().until(&view, &first, began).map(|end| (end - began).as_millis())
     };
-    assert_eq!([Health::default(), Health::Healthy].map(watched), [Some(300), None]);
+    assert_eq!(
+        [Health::None, Health::Healthy, Health::Starting].map(watched),
+        [Some(5_000), Some(5_000), None]
+    );
 }
 
 #[test]

@@ -38,6 +38,7 @@ pub fn view(state: TaskState) -> ServiceView {
 pub fn service(generation: u64) -> Service {
     let mut spec = ServiceSpec { name: "ispyb".into(), mode: Mode::Replicated(1), ..ServiceSpec::default() };
     spec.template.container.image = "ispyb:1.2".into();
+    spec.update.monitor = std::time::Duration::from_millis(300);
     Service {
         id: ServiceId(1),
         generation: Generation(generation),

@@ -144,11 +144,15 @@ fn spec(name: String, shape: &Shape) -> ServiceSpec {
 }
 
 fn join(world: &mut World) {
+    join_with(world, 2);
+}
+
+fn join_with(world: &mut World, licences: u32) {
     let number = world.store.node_count();
     let mut spec = NodeSpec::default();
     spec.labels.insert("rack".into(), (number % 2).to_string());
     spec.labels.insert("on".into(), "yes".into());
-    spec.resources.insert("licence".into(), 2);
+    spec.resources.insert("licence".into(), licences);
     let mut facts = facts(&format!("n{number}"), 4_000, 8_000);
     facts.devices = ["a.org/gpu=0", "b.org/gpu=0"].map(str::to_owned).into();
     world.join(facts, spec);
@@ -677,10 +681,12 @@ fn skipped_replica_is_still_behind_when_its_successor_gets_another_reason_to_wai
     use Op::{Agents, Create, Decide, Down, Image, Up};
     let gpu = Shape { global: true, parallelism: 1, gpus: 1, ..Shape::default() };
     let mut world = World::new();
-    join(&mut world);
+    // Only the second node has room for a successor.
+    [2, 4].into_iter().for_each(|licences| join_with(&mut world, licences));
     let web = world.create(spec("web".into(), &Shape { start_first: true, licences: 2, ..gpu.clone() }));
-    let skips = [Decide, Agents, Down(0), Image(0, "app:2"), Decide, Up(0), Decide, Decide];
-    skips.iter().chain(&[Create(gpu), Decide, Decide]).for_each(|op| apply(&mut world, op));
+    [Decide, Agents, Down(0), Image(0, "app:2")].iter().for_each(|op| apply(&mut world, op));
+    world.settle();
+    [Up(0), Decide, Decide, Create(gpu), Decide, Decide].iter().for_each(|op| apply(&mut world, op));
     let message = &world.service(web).rollout.as_ref().expect("a rollout").message;
     assert!(message.as_str().starts_with("1 skipped"), "{message}");
     heal(&mut world);

@@ -51,7 +51,10 @@ fn every_script_prints_what_it_says() {
     for path in paths {
         let expected = std::fs::read_to_string(&path).expect("a readable script");
         let name = path.file_name().expect("a file").to_string_lossy().into_owned();
-        let actual = run(&name, &expected);
+        let Ok(actual) = std::panic::catch_unwind(|| run(&name, &expected)) else {
+            wrong.push(format!("{name}: a step has panicked"));
+            continue;
+        };
         if actual != expected {
             match update {
                 true => std::fs::write(&path, &actual).expect("a writable script"),

@@ -69,7 +69,8 @@ impl Watch {
 
             let stalled = progress.quiet.max(retried.unwrap_or_default());
             let (is_unreachable, table) = (stalled >= UNREACHABLE, proxy.table.load_full());
-            let unnamed_for = unnamed.note(is_unreachable && !table.peers.contains_key(&node));
+            let is_down = !table.peers.contains_key(&node) || table.unheard.contains(&node);
+            let unnamed_for = unnamed.note(is_unreachable && is_down);
             if is_unreachable {
                 conn.streams.retain(|purpose| match purpose {
                     Purpose::Outbound(service) => table.is_only_on(service, node),

@@ -79,7 +79,11 @@ pub(crate) fn replace_at(
     down: &OnceCell<DownServers>,
 ) -> Option<ClusterTime> {
     let node = node_of(store, task).filter(|node| node.state == NodeState::Down)?;
-    if service.spec.mode == Mode::Global || enforce::must_leave(store, service, task).is_some() {
+    // A job has a policy of its own for lost nodes.
+    if service.spec.mode == Mode::Global
+        || service.job.is_some()
+        || enforce::must_leave(store, service, task).is_some()
+    {
         return None;
     }
     // The node was silent for its heartbeat timeout before it went down.
@@ -111,7 +115,8 @@ pub(crate) fn may_overlap(store: &Store, service: &Service, task: &Task) -> bool
 
 /// Whether a task can stay wanted while its node is down and its replacement starts.
 pub(crate) fn may_return(service: &Service, task: &Task) -> bool {
-    service.spec.update.order != UpdateOrder::StopFirst
+    service.job.is_none()
+        && service.spec.update.order != UpdateOrder::StopFirst
         && service.spec.template.container.lease.is_none()
         && !lease::has_one(service, task)
 }
