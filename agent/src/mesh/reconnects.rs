@@ -1,5 +1,6 @@
 //! Feeds [`mesh::reconnects`] with what happens on this node's connections.
 
+use std::time::Duration;
 use std::{
     collections::BTreeMap,
     io,
@@ -14,8 +15,12 @@ use mesh::{
     reconnects::{Caller, EndedBy, Reconnects, Server},
 };
 use model::id::TaskId;
+use model::time::Instant;
 
 use super::{duplex::Observer, proxy::ProxyState};
+
+/// A connection that ends sooner was made for one request, and its client will make another.
+const POOLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The state that all connections share.
 #[derive(Debug, Default)]
@@ -52,18 +57,21 @@ pub struct Tracked<'p> {
     proxy: &'p ProxyState,
     caller: Caller,
     server: Server,
+    opened: Instant,
     has_ended: AtomicBool,
 }
 
 impl<'p> Tracked<'p> {
     pub fn new(proxy: &'p ProxyState, caller: Caller, server: Server) -> Self {
         proxy.reconnects.lock().opened(caller);
-        Self { proxy, caller, server, has_ended: AtomicBool::new(false) }
+        Self { proxy, caller, server, opened: proxy.clock.now(), has_ended: AtomicBool::new(false) }
     }
 
     fn end(&self, by: EndedBy) {
         if !self.has_ended.swap(true, Ordering::Relaxed) {
-            self.proxy.reconnects.lock().ended(self.caller, self.server, by, self.proxy.clock.now());
+            let now = self.proxy.clock.now();
+            let by = if now.since(self.opened) < POOLED_AFTER { EndedBy::Client } else { by };
+            self.proxy.reconnects.lock().ended(self.caller, self.server, by, now);
         }
     }
 }

@@ -29,6 +29,8 @@ use crate::{
 /// A node is ready before it has reported what became of its containers, and a link that came back
 /// may go again.
 pub(crate) const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
+/// The same for two tasks that may not run side by side, which wait only for the node's first report.
+const FIRST_REPORT: Duration = Duration::from_secs(1);
 /// A node that is lost twice within this time is no place for a replica.
 const FLAPS_WITHIN: Duration = Duration::from_secs(600);
 /// Reports, decisions and a slow engine, for one step of a rollout.
@@ -107,9 +109,10 @@ pub(crate) fn read<'a>(pass: &Pass<'a>, service: &Service, slot: Slot) -> SlotTa
 fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &Task, new: &Task) -> bool {
     let is_unconfirmed = node_of(pass.store, old).is_some_and(|node| {
         let is_just_back =
-            node.since >= new.created && pass.now < confirmed(service, tasks, node, (old, new));
+            node.since >= new.created && pass.now < confirmed(pass.store, service, tasks, node, (old, new));
         node.state == NodeState::Down
-            || ((!node.facts.engine_ok || is_just_back) && lost::may_overlap(pass.store, service, old))
+            || is_just_back
+            || (!node.facts.engine_ok && lost::may_overlap(pass.store, service, old))
     });
     is_unconfirmed
         && lost::may_return(service, old)
@@ -121,11 +124,15 @@ fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &
 /// When a replacement is given up for the replica on a node that is back. Where one was given up a
 /// short time ago the node comes and goes, and this one has all its time to become healthy.
 pub(crate) fn confirmed(
+    store: &Store,
     service: &Service,
     tasks: &SlotTasks<'_>,
     node: &Node,
     (old, new): (&Task, &Task),
 ) -> ClusterTime {
+    if !lost::may_overlap(store, service, old) {
+        return node.since + FIRST_REPORT;
+    }
     let is_given_up = |task: &&Task| task.created > old.created && new.created < task.since + FLAPS_WITHIN;
     let flaps = tasks.ended.iter().chain(&tasks.stopping).any(is_given_up);
     let has_time = if flaps { service.spec.healthy_within() } else { Duration::ZERO };

@@ -43,7 +43,9 @@ pub fn slot_data(store: &Store, service: &Service, task: &Task) -> SlotData {
         let is_exclusive = is_exclusive_hook(store, service, task);
         let replica = local_data::first_slot(store, service);
         let data = is_exclusive.then(|| local_data::inherited(store, service, task, replica));
-        return SlotData { is_exclusive, ..data.unwrap_or_default() };
+        let watched =
+            data.as_ref().map(|data| watched_paths(service, task, &data.storage)).unwrap_or_default();
+        return SlotData { is_exclusive, watched, ..data.unwrap_or_default() };
     }
     let has_predecessor = store.tasks_of_slot(service.id, task.slot).any(|it| it.created < task.created);
     let overlaps = has_predecessor && store.starts_first(service);
@@ -51,7 +53,7 @@ pub fn slot_data(store: &Store, service: &Service, task: &Task) -> SlotData {
     SlotData { overlaps, watched: watched_paths(service, task, &inherited.storage), ..inherited }
 }
 
-/// Where a new replica has data that only it writes to, while its release may be rolled back by default.
+/// Where a new replica, or its hook, has data that only it writes to, while its release may be rolled back by default.
 fn watched_paths(service: &Service, task: &Task, storage: &Storage) -> Vec<String> {
     let is_on_trial = |rollout: &Rollout| rollout.is_unfinished() && rollout.target == task.template;
     if !service.spec.update.failure_action.is_auto() || !service.rollout.as_ref().is_some_and(is_on_trial) {

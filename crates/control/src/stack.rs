@@ -11,7 +11,7 @@ use model::{
     command::Decision,
     message,
     service::{
-        Rollout, RolloutState, Service, ServiceSpec,
+        RolloutState, Service, ServiceSpec,
         release::{Release, ReleaseResult},
     },
     stack::{Deployment, deployment},
@@ -48,7 +48,7 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     };
     let held = store.services().filter(migrates).flat_map(|it| order::needed(store, it).chain([it]));
     let held: Vec<_> = held.map(|it| it.id).collect();
-    for service in store.services().filter(|service| failure.takes_back(service)) {
+    for service in store.services().filter(|service| failure.takes_back(store, service)) {
         if pass.is_full() {
             break;
         }
@@ -73,7 +73,7 @@ pub(crate) fn roll_back(pass: &mut Pass<'_>, service: &Service, reason: Message,
         let mut ports = all.iter().flat_map(|it| &it.previous).flat_map(|previous| &previous.ports);
         all.iter().all(|it| it.id != other.id)
             && ports.any(|port| other.spec.ports.iter().any(|own| own.clashes(port)))
-            && brought_by(service).is_some_and(|own| came_with(other, own))
+            && brought_by(service).is_some_and(|own| came_with(pass.store, other, own))
     };
     while let Some(taker) = pass.store.services().find(|other| is_taker(other, &all)) {
         all.push(taker);
@@ -127,7 +127,7 @@ pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
 
 /// Whether a service is about to follow another one of its deployment back.
 pub(crate) fn follows_back(store: &Store, service: &Service, failed: &Service) -> bool {
-    Failure::of(store, failed).is_some_and(|failure| failure.takes_back(service))
+    Failure::of(store, failed).is_some_and(|failure| failure.takes_back(store, service))
 }
 
 /// The services that the managers have taken back, found when they are first asked for.
@@ -170,7 +170,8 @@ impl<'s> Failure<'s> {
         let mut since = service.releases.iter().filter(|release| release.number >= back.number);
         let is_by_hand = since.all(|release| deployment(&release.spec) == own);
         let waits = |other: &Service| {
-            other.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()) && came_with(other, left)
+            other.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some())
+                && came_with(store, other, left)
         };
         let is_open = back.number == service.template || (is_by_hand && store.services().any(waits));
         (is_open && own != Some(left)).then_some(Self { deployment: left, at: back.at })
@@ -178,14 +179,14 @@ impl<'s> Failure<'s> {
 
     /// Whether a service has to follow. A release that comes much later is one by hand: it keeps
     /// the labels, and its way back leads past a release that is not done.
-    fn takes_back(&self, service: &Service) -> bool {
-        came_with(service, self.deployment)
+    fn takes_back(&self, store: &Store, service: &Service) -> bool {
+        came_with(store, service, self.deployment)
             && service.release(service.template).is_none_or(|release| release.at <= self.at + STILL_SENT)
     }
 }
 
 /// Whether a service has its newest release from a deployment, and the managers may take that back.
-fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
+fn came_with(store: &Store, service: &Service, wanted: Deployment<'_>) -> bool {
     let is_it = |spec: &ServiceSpec| deployment(spec) == Some(wanted);
     // One that only got other replicas or ports would return to the deployment before last. A
     // person who has returned to this one since means this service alone.
@@ -196,7 +197,7 @@ fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
         && service.rollout.as_ref().is_none_or(|rollout| rollout.state != RolloutState::RollingBack)
         && !service.removing
         && !stays_with_migration(service, wanted)
-        && !service.rollout.as_ref().is_some_and(Rollout::is_held_by_data)
+        && !service.stays_with_data(store.tasks_of_service(service.id))
 }
 
 /// Whether only a person may take a service back past its migration. A policy that is changed after

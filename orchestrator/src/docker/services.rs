@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ::http::{HeaderMap, StatusCode, header::CONTENT_TYPE};
 use axum::{Extension, Json, body::Body, extract::Path, response::IntoResponse};
+use model::service::ImagePin;
 use model::{
     command::Answer as Outcome,
     id::{Generation, ServiceId},
@@ -285,7 +286,8 @@ pub async fn update(
                         service: reference,
                         expected,
                         spec: spec.into(),
-                        keeps_image: false,
+                        // As in Swarm, `--force` picks up a rebuilt image only where no digest pins it.
+                        keeps_image: matches!(service.pins.get(&service.template), Some(ImagePin::Digest(_))),
                     },
                     warnings,
                 ),

@@ -389,7 +389,7 @@ async fn roll_back(
     if made.is_some_and(|made| made != service.template && left_to.is_none_or(|left_to| left_to >= made)) {
         return Err(is_overtaken(name));
     }
-    if service.rollout.as_ref().is_some_and(|rollout| rollout.is_held_by_data()) {
+    if service.stays_with_data(view.tasks.iter()) {
         return Err(Failure::error(format!(
             "the new release has changed its data; if the previous release works with that data: orchctl service \
              rollback {name}"

@@ -7,7 +7,7 @@
 //! If the node is back first, the original takes requests again. Once the node's return is
 //! [`confirmed`] the slot has two tasks like any other, and keeps the healthier one. Until then
 //! the others who decide about the slot see the replacement alone ([`SlotTasks::replaced`]). Two that may
-//! not run side by side get no such time: one of them is stopped as soon as the node is back.
+//! not run side by side get no such time: one of them is stopped as soon as the node has reported.
 //!
 //! Start-first replicas are also replaced when their node has [lost its engine](has_lost_engine), and so
 //! are tasks of jobs that have not begun. An engine's return needs no confirmation.
@@ -182,8 +182,10 @@ pub(super) fn look(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
     let Some(node) = node_of(pass.store, old) else { return };
     if is_healthy(pass.store, new) || !old.observed.is_healthy() {
         pass.stop_beside(old, Some(new), reason(node));
-    } else if node.state != NodeState::Down && node.facts.engine_ok {
-        pass.wake(confirmed(service, tasks, node, (old, new)), Key::Slot(old.service, old.slot));
+    } else if node.state != NodeState::Down
+        && (node.facts.engine_ok || !may_overlap(pass.store, service, old))
+    {
+        pass.wake(confirmed(pass.store, service, tasks, node, (old, new)), Key::Slot(old.service, old.slot));
     }
 }
 

@@ -8,6 +8,10 @@
 //!
 //! The replacements are carried out like those of a drain, within the budget of [`rollout`](crate::rollout).
 
+use std::time::Duration;
+
+use model::service::job::JobState;
+use model::status::Reason;
 use model::{
     message,
     service::{
@@ -20,6 +24,9 @@ use store::Store;
 
 use super::slot::has_ended_for_good;
 use crate::needs;
+
+/// Time for one slow start, and for the other service's replicas to be found disconnected.
+const ECHO_WITHIN: Duration = Duration::from_secs(600);
 
 /// Why a running replica is to be replaced because of another service.
 pub(crate) fn reason(store: &Store, service: &Service, task: &Task) -> Option<Message> {
@@ -40,12 +47,34 @@ pub(crate) fn is_broken(store: &Store, service: &Service, task: &Task) -> bool {
         && (container.probes.remedy.is_none() && container.restart_unready().is_some())
         && store.starts_first(service)
         && !has_failed_successor(store, task)
+        && !is_echo(store, service, task)
+}
+
+/// Whether a replacement has lost its connections to a replacement that followed it. Two services that call each
+/// other would otherwise replace each other without end. Declared dependencies form no circle.
+fn is_echo(store: &Store, service: &Service, task: &Task) -> bool {
+    let is_replacement = |task: &Task| {
+        let mut slot = store.tasks_of_slot(task.service, task.slot);
+        slot.any(|it| it.created < task.created && it.template == task.template)
+    };
+    let has_followed = |it: &Task| {
+        it.is_active()
+            && (task.created..task.created + ECHO_WITHIN).contains(&it.created)
+            && is_replacement(it)
+    };
+    let is_undeclared_follower = |part: &Message| match part.reason() {
+        Some(Reason::ConnectionsLost { service: name }) if !service.spec.needs.contains(name) => store
+            .service_by_name(name)
+            .is_some_and(|other| store.replicas_of_service(other.id).any(has_followed)),
+        _ => false,
+    };
+    is_replacement(task) && task.observed.message.parts().iter().any(is_undeclared_follower)
 }
 
 /// Whether all replicas of a service have started after `task` did, or a job has completed since.
 fn has_restarted(store: &Store, name: &str, task: &Task) -> bool {
     let started = store.service_by_name(name).and_then(|other| match &other.job {
-        Some(job) => job.ended,
+        Some(job) => job.ended.filter(|_| job.state == JobState::Complete),
         None => {
             let replicas = store.replicas_of_service(other.id).filter(|it| it.is_active());
             replicas.map(|it| if it.is_repeated(other) { it.created } else { it.since }).min()

@@ -54,7 +54,7 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
     };
     if let Some(failure) = standings.iter().find(|standing| standing.fails_rollout()) {
         let failure = failure.failure.clone().unwrap_or_default();
-        return fail(service, rollout, standings, failure, now);
+        return fail(store, service, rollout, standings, failure, now);
     }
     let counted =
         || standings.iter().filter(|it| !it.is_excluded() && !it.seen.held && it.blocker != Blocker::Upgrade);
@@ -72,7 +72,7 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
             // Done, it would come to that node later without a fetch before and a way back after.
             (None, None) if is_untried(service, rollout, standings) => match is_late(rollout, now) {
                 true if standings.iter().any(|it| it.seen.was_interrupted) => interrupted(rollout, now),
-                true => give_up(service, rollout, standings, message!(ReleaseUntried), now),
+                true => give_up(store, service, rollout, standings, message!(ReleaseUntried), now),
                 false => Next::Wait(None),
             },
             // People switch workstations off for the night, so that time does not count.
@@ -91,7 +91,7 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
         });
     }
     if is_late(rollout, now) {
-        return late(service, rollout, standings, now);
+        return late(store, service, rollout, standings, now);
     }
     match settled {
         true => pause_between(service, rollout, standings, now),
@@ -225,11 +225,12 @@ pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
             None if is_global => message!(GlobalServiceWouldStop),
             None => message!(NoNodeMeetsConstraints),
         };
-        give_up(service, rollout, &[], why, pass.now)
+        give_up(store, service, rollout, &[], why, pass.now)
     })
 }
 
 fn fail(
+    store: &Store,
     service: &Service,
     rollout: &Rollout,
     standings: &[Standing<'_>],
@@ -239,7 +240,7 @@ fn fail(
     match service.spec.update.failure_action {
         FailureAction::Continue => Next::Go,
         FailureAction::Rollback | FailureAction::Pause | FailureAction::Auto => {
-            give_up(service, rollout, standings, failure, now)
+            give_up(store, service, rollout, standings, failure, now)
         }
     }
 }
@@ -284,7 +285,13 @@ fn changes_only_secret_values(service: &Service) -> bool {
 }
 
 /// Its time is over: it ends even where a failed slot would not end it.
-fn late(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Next {
+fn late(
+    store: &Store,
+    service: &Service,
+    rollout: &Rollout,
+    standings: &[Standing<'_>],
+    now: ClusterTime,
+) -> Next {
     let counted = standings.iter().filter(|standing| !standing.is_excluded());
     let left: Vec<_> =
         counted.filter(|standing| standing.is_in_flight() || standing.goes.is_some()).collect();
@@ -296,11 +303,12 @@ fn late(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
     }
     let left = left.len();
     let message = message!(RolloutDeadlineExceeded { left, slots: standings.len() });
-    give_up(service, rollout, standings, message, now)
+    give_up(store, service, rollout, standings, message, now)
 }
 
 /// It ends here, whatever the policy says of single failures.
 pub(super) fn give_up(
+    store: &Store,
     service: &Service,
     rollout: &Rollout,
     standings: &[Standing<'_>],
@@ -311,7 +319,9 @@ pub(super) fn give_up(
         FailureAction::Auto if rollout.is_unfinished() && service.is_held_by_migration() => {
             stop(rollout, why.and(message!(ReleaseMigrated)), now)
         }
-        FailureAction::Auto if rollout.is_unfinished() && standings.iter().any(|it| it.changed_data) => {
+        FailureAction::Auto
+            if rollout.is_unfinished() && service.is_held_by_data(store.tasks_of_service(service.id)) =>
+        {
             stop(rollout, why.and(message!(ReleaseChangedData)), now)
         }
         FailureAction::Rollback | FailureAction::Auto => give_back(service, rollout, standings, why, now),
@@ -381,7 +391,7 @@ fn hold(
         // As many as fail may fail, but with no good canary nothing tells the others to follow.
         let failed = standings.iter().filter(|it| !(it.seen.held || (it.seen.is_lost && is_decided_later)));
         if let Some(failure) = failed.filter_map(|standing| standing.failure.clone()).next() {
-            return give_up(service, rollout, standings, failure, now);
+            return give_up(store, service, rollout, standings, failure, now);
         }
         if is_decided_later && rollout.state == RolloutState::Updating {
             return Next::Change(moved(rollout, RolloutState::AwaitingPromotion, Message::NONE, now));
@@ -391,9 +401,9 @@ fn hold(
                 interrupted(rollout, now)
             }
             true if standings.iter().all(|standing| standing.seen.held || standing.is_excluded()) => {
-                give_up(service, rollout, standings, message!(CanariesUntried), now)
+                give_up(store, service, rollout, standings, message!(CanariesUntried), now)
             }
-            true => late(service, rollout, standings, now),
+            true => late(store, service, rollout, standings, now),
             false => Next::Wait(None),
         };
     }

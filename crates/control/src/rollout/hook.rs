@@ -112,7 +112,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
             return Some(Next::Wait(None));
         }
         let why = message!(EarlierHookNotStopped).because(state(pass, Some(earlier)));
-        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
+        return Some(cursor::give_up(pass.store, service, rollout, &[], why, pass.now));
     };
     if pass.has_acted(service.id, Slot::HOOK) {
         return Some(Next::Go);
@@ -136,7 +136,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     let failed = tasks().filter(own).filter(counts).filter(|_| live.is_none());
     if let Some(task) = failed.max_by_key(|task| (task.created, task.id)) {
         let why = message!(PreDeployHookFailed { state: task.observed.state }).because(cause(task));
-        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
+        return Some(cursor::give_up(pass.store, service, rollout, &[], why, pass.now));
     }
     // No other begins unasked on what a migration has left halfway while this release waited.
     let broke = |task: &&Task| has_broken_off(task, rollout);
@@ -148,7 +148,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
             _ => message!(MigrationFailed { release: task.template.0 }),
         };
         let why = why.because(cause(task));
-        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
+        return Some(cursor::give_up(pass.store, service, rollout, &[], why, pass.now));
     }
     // Correcting a hook makes no new release.
     if live.is_none() && rollout.hook != service.spec.update.pre_deploy {
@@ -178,6 +178,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     {
         return Some(noted_as_waiting(store, service, rollout).unwrap_or_else(|| {
             cursor::give_up(
+                pass.store,
                 service,
                 rollout,
                 &[],
@@ -189,7 +190,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     let ours = live.filter(own).filter(|task| task.is_active());
     if let Some(other) = live.filter(|task| ours.is_none() && is_on_lost_node(pass.store, task)) {
         let why = message!(EarlierHookMayRun).because(state(pass, Some(other)));
-        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
+        return Some(cursor::give_up(pass.store, service, rollout, &[], why, pass.now));
     }
     let migrates_until = live.filter(|_| ours.is_none()).and_then(|other| migrates_until(service, other));
     // Its own hook and its replicas have all of their time afterwards, and after a wait for a node.
@@ -217,7 +218,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
             .filter(|task| task.is_active())
             .for_each(|task| pass.stop(task, message!(HookTimeout)));
         let why = message!(PreDeployHookTimeout).because(state(pass, live));
-        return Some(cursor::give_up(service, rollout, &[], why, pass.now));
+        return Some(cursor::give_up(pass.store, service, rollout, &[], why, pass.now));
     }
     pass.wake(over, Key::Service(service.id));
     match (live, ours) {

@@ -117,11 +117,6 @@ fn sort_out<'a>(
     (stays, goes, surplus)
 }
 
-fn has_changed_data(store: &Store, service: &Service, slot: Slot) -> bool {
-    let mut changers = store.tasks_of_slot(service.id, slot).filter(|task| task.observed.changed_data);
-    changers.any(|task| Some(task.template) > service.previous_template())
-}
-
 /// Whether a task is not older than the rollout, and is not known to be healthy.
 fn is_untried(store: &Store, service: &Service, task: &Task) -> bool {
     (!task.observed.is_healthy() || is_on_lost_node(store, task))
@@ -197,8 +192,7 @@ pub(super) struct Standing<'a> {
     pub(super) tries: usize,
     /// Why the new template failed here.
     pub(super) failure: Option<Message>,
-    /// A replica of this release, or of one that a rollback would skip, has changed its data.
-    pub(super) changed_data: bool,
+
     /// When to look again.
     pub(super) next_look: Option<ClusterTime>,
 }
@@ -252,7 +246,6 @@ impl<'a> Standing<'a> {
             tries: 0,
             failure: None,
             next_look: None,
-            changed_data: has_changed_data(pass.store, service, slot),
         };
         standing.watch(pass, service, &tasks, arrival.task, waited);
         let may_lack_room = standing.may_lack_room(pass.store, service, &tasks, may_skip);
@@ -264,8 +257,12 @@ impl<'a> Standing<'a> {
         if delayed.is_some() {
             standing.block(Blocker::Node);
         }
-        let awaited = awaited.into_iter().chain(delayed).min();
-        standing.next_look = standing.next_look.into_iter().chain(awaited).chain(for_room).min();
+        // A long wait holds up the release no longer than any other outage.
+        let counted = delayed.and(goes.xor(stays)).and_then(|task| node_of(pass.store, task));
+        let counted = counted.map(|node| node.since + SHORT_OUTAGE).filter(|until| *until > pass.now);
+        let awaited = awaited.into_iter().chain(counted).min();
+        standing.next_look =
+            standing.next_look.into_iter().chain(awaited).chain(delayed).chain(for_room).min();
         standing.classify(pass, service, may_lack_room, awaited.is_some(), arrival.failed_for_good);
         standing
     }
@@ -384,7 +381,11 @@ impl<'a> Standing<'a> {
     fn early_end(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<Message> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.seen.held)?;
         let brought = task.template == rollout.target && task.created >= rollout.begun();
-        if !brought {
+        // A rollback has nowhere to go, so a replica with a check gets further attempts.
+        let is_checked = service.template_of(task.template)?.container.is_checked()
+            || task.observed.health != Health::None
+            || task.observed.attempts.iter().any(|attempt| !attempt.startup.is_zero());
+        if !brought || (is_checked && rollout.state == RolloutState::RollingBack) {
             return None;
         }
         // A time that is raised while a person decides does not make early what ended long ago.

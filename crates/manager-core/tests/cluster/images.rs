@@ -73,6 +73,7 @@ fn create(world: &mut World, image: &str) {
     spec.update.order = UpdateOrder::StopFirst;
     spec.update.progress_deadline = Duration::from_secs(20);
     spec.update.monitor = Duration::from_millis(100);
+    spec.update.failure_action = FailureAction::Pause;
     world.admin(Request::CreateService(spec.into()));
     settled(world);
 }
@@ -362,8 +363,20 @@ fn a_new_password_brings_no_other_image() {
     rotate(&mut world, "two").expect("accepted");
     settled(&mut world);
     assert_eq!(release(&world), (3, of_registry("1")));
+    update(&mut world, |spec| spec.template.container.env.extend([("A".into(), "1".into())]));
+    assert_eq!(release(&world), (4, of_registry("1")));
+    let (expected, mut spec) = (web(&world).generation, (*web(&world).spec).clone());
+    spec.template.force += 1;
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: spec.into(),
+        keeps_image: true,
+    });
+    settled(&mut world);
+    assert_eq!(release(&world), (5, of_registry("1")), "a restart");
     update(&mut world, |spec| spec.template.force += 1);
-    assert_eq!(release(&world), (4, of_registry("2")));
+    assert_eq!(release(&world), (6, of_registry("2")), "a deployment");
 }
 
 #[test]
@@ -448,6 +461,8 @@ fn workstation_that_was_off_for_a_release_keeps_its_replica_until_it_has_the_ima
     let mut spec = ServiceSpec { mode: Mode::Global, ..spec("web", 1) };
     spec.template.container.image = TAG.into();
     spec.update.order = UpdateOrder::StopFirst;
+    // The release is done once another node has run it.
+    world.join_node();
     world.admin(Request::CreateService(spec.into()));
     settled(&mut world);
     world.away.insert(node);

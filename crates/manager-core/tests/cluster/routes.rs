@@ -192,7 +192,10 @@ fn a_workstation_hears_of_an_ingress_node_that_is_back() {
     world.away.insert(server);
     world.hang_up(server);
     world.run_for(Duration::from_secs(5));
-    create(&mut world, "web", 1, published(80));
+    create(&mut world, "web", 1, |spec| {
+        published(80)(spec);
+        spec.template.placement.constraints = vec!["node.class==workstation".parse().expect("a constraint")];
+    });
     world.until("it serves", |world| endpoints(&world.agents[&workstation], "web") == 1);
     assert_eq!(world.agents[&workstation].peers, []);
 

@@ -504,6 +504,21 @@ impl Service {
             && !self.migrations_after(self.release_before()).is_empty()
     }
 
+    /// Whether the default policy leaves a rollback to a person, because one of `tasks` has changed data that
+    /// the previous release would get.
+    pub fn is_held_by_data<'t>(&self, mut tasks: impl Iterator<Item = &'t task::Task>) -> bool {
+        self.spec.update.failure_action.is_auto()
+            && tasks.any(|task| task.observed.changed_data && task.template > self.release_before())
+    }
+
+    /// Whether it stays when the rest of its stack goes back. A release that has not failed stays only if its
+    /// image is another one, which may have changed the format of the data.
+    pub fn stays_with_data<'t>(&self, tasks: impl Iterator<Item = &'t task::Task>) -> bool {
+        let image = |number| Some((&self.template_of(number)?.container.image, self.pins.get(&number)));
+        let is_paused = self.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused);
+        self.is_held_by_data(tasks) && (is_paused || image(self.template) != image(self.release_before()))
+    }
+
     /// Why a rollback needs a release's number: the previous release never finished, and the last
     /// one that did mounts other secrets, which may have been taken away on purpose.
     pub fn unclear_way_back(&self) -> Option<String> {

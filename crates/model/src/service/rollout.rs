@@ -490,11 +490,6 @@ impl Rollout {
         })
     }
 
-    /// Whether the rollout is paused because the previous release may not work with the data any more.
-    pub fn is_held_by_data(&self) -> bool {
-        self.state == RolloutState::Paused && self.message.has(ReasonCode::ReleaseChangedData)
-    }
-
     /// Whether the rollout is done although replicas failed, as its policy allows.
     pub fn has_gone_past_failures(&self) -> bool {
         self.state == RolloutState::Done && self.message.is(ReasonCode::ReplicasFailed)
