@@ -31,7 +31,8 @@ use crate::{
 pub(crate) const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 /// The same for two tasks that may not run side by side, which wait only for the node's first report.
 const FIRST_REPORT: Duration = Duration::from_secs(1);
-/// A node that is lost twice within this time is no place for a replica.
+/// A replica leaves its node once this many replacements were given up within [`FLAPS_WITHIN`].
+const FLAPS: usize = 3;
 const FLAPS_WITHIN: Duration = Duration::from_secs(600);
 /// Reports, decisions and a slow engine, for one step of a rollout.
 pub(crate) const SLACK: Duration = Duration::from_secs(5);
@@ -121,8 +122,8 @@ fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &
         && [old, new].iter().all(|task| !wants_to_move(pass, service, task))
 }
 
-/// When a replacement is given up for the replica on a node that is back. Where one was given up a
-/// short time ago the node comes and goes, and this one has all its time to become healthy.
+/// When a replacement is given up for the replica on a node that is back. On a node that
+/// comes and goes, the replacement has all its time to become healthy.
 pub(crate) fn confirmed(
     store: &Store,
     service: &Service,
@@ -133,8 +134,10 @@ pub(crate) fn confirmed(
     if !lost::may_overlap(store, service, old) {
         return node.since + FIRST_REPORT;
     }
-    let is_given_up = |task: &&Task| task.created > old.created && new.created < task.since + FLAPS_WITHIN;
-    let flaps = tasks.ended.iter().chain(&tasks.stopping).any(is_given_up);
+    let is_given_up = |task: &&&Task| {
+        task.template == old.template && task.created > old.created && new.created < task.since + FLAPS_WITHIN
+    };
+    let flaps = tasks.ended.iter().chain(&tasks.stopping).filter(is_given_up).count() >= FLAPS;
     let has_time = if flaps { service.spec.healthy_within() } else { Duration::ZERO };
     (node.since + CONFIRMED_AFTER).max(new.created + has_time)
 }
