@@ -7,6 +7,7 @@ pub const SERVICE_UNITS: &[(&str, Unit)] = &[
     ("failover.after", Unit::Duration),
     ("job.deadline", Unit::Duration),
     ("job.keep", Unit::Duration),
+    ("lost_after", Unit::Duration),
     ("ports[].http.log", Unit::Share),
     ("ports[].http.slow_start", Unit::Duration),
     ("ports[].http.timeout", Unit::Duration),
