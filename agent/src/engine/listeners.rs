@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use agent_core::listening::Listeners;
+use agent_core::event::Listeners;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::Engine;

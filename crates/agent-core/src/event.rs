@@ -14,7 +14,6 @@ use model::{
 };
 
 use crate::engine::{ContainerChange, ContainerView, EngineError, OpOutcome};
-use crate::listening::Listeners;
 
 /// One input. Time comes beside it, never in it.
 ///
@@ -189,6 +188,17 @@ pub enum Part {
     Collector,
     /// The network that keeps containers apart which are in no other.
     Isolation,
+}
+
+/// What the node found out about the sockets of a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Listeners {
+    /// The TCP ports that accept connections from outside the container, ascending.
+    Ports(Vec<u16>),
+    /// The agent cannot see the container's processes, so running has to count as ready.
+    Hidden,
+    /// The engine did not answer, or the container has ended.
+    Unknown,
 }
 
 /// What the engine says of itself.

@@ -21,7 +21,7 @@ pub mod event;
 mod fetch;
 mod files;
 mod lease;
-pub mod listening;
+mod listening;
 mod managers;
 mod prepare;
 pub mod probes;

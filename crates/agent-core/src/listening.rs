@@ -18,7 +18,7 @@ use model::{
     time::Instant,
 };
 
-use crate::{action::Action, agent::Agent, container::Phase};
+use crate::{action::Action, agent::Agent, container::Phase, event::Listeners};
 
 /// The pause between two looks is a quarter of the container's age, within these limits.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -28,17 +28,6 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 /// A container that has opened no port for this long is no server.
 const MAX_START: Duration = Duration::from_secs(600);
-
-/// What the node found out about the sockets of a container.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Listeners {
-    /// The TCP ports that accept connections from outside the container, ascending.
-    Ports(Vec<u16>),
-    /// The agent cannot see the container's processes, so running has to count as ready.
-    Hidden,
-    /// The engine did not answer, or the container has ended.
-    Unknown,
-}
 
 /// The search for one container's ports.
 #[derive(Debug)]

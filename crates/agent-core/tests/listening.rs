@@ -4,7 +4,10 @@ mod world;
 
 use std::time::Duration;
 
-use agent_core::{action::Action, event::Event, listening::Listeners};
+use agent_core::{
+    action::Action,
+    event::{Event, Listeners},
+};
 use model::{id::TaskId, service::task::Health, status::ReasonCode};
 use world::{World, assignment};
 

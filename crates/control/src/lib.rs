@@ -28,6 +28,7 @@ mod order;
 mod pass;
 pub mod plan;
 mod reconcile;
+mod reconnect;
 mod reports;
 mod rollout;
 mod room;

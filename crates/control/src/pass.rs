@@ -21,7 +21,7 @@ use model::{
 use rustc_hash::FxHashMap;
 use store::Store;
 
-use crate::reconcile::lost::DownServers;
+use crate::reconcile::pacing::DownServers;
 use crate::{
     claims,
     claims::Claims,

@@ -28,7 +28,7 @@ use model::{
 };
 use store::Store;
 
-use crate::reconcile::reconnect;
+use crate::reconnect;
 use crate::{certificates, failover, reconcile::slot::node_of};
 
 /// Slots of a service whose host names are kept for them; each costs a look at all nodes.

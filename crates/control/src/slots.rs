@@ -7,6 +7,7 @@ use model::{
     node::{Node, NodeState},
     service::{
         CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TaskTemplate, TemplateVersion,
+        UpdateOrder,
         task::{DesiredState, Task, TaskState},
     },
     status::Message,
@@ -15,15 +16,14 @@ use model::{
 use planted::Bug;
 use store::Store;
 
-use crate::reconcile::lost;
-use crate::reconcile::reconnect;
 use crate::{
-    enforce, order,
+    enforce, lease, order,
     pass::{Key, Pass},
     reconcile::{
         global,
         slot::{SlotTasks, fits_nowhere, is_healthy, is_on_lost_node, node_of},
     },
+    reconnect,
 };
 
 /// A node is ready before it has reported what became of its containers, and a link that came back
@@ -113,13 +113,28 @@ fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &
             node.since >= new.created && pass.now < confirmed(pass.store, service, tasks, node, (old, new));
         node.state == NodeState::Down
             || is_just_back
-            || (!node.facts.engine_ok && lost::may_overlap(pass.store, service, old))
+            || (!node.facts.engine_ok && may_overlap(pass.store, service, old))
     });
     is_unconfirmed
-        && lost::may_return(service, old)
+        && may_return(service, old)
         && !is_on_lost_node(pass.store, new)
         && (old.template == new.template || [old, new].iter().all(|task| pass.store.is_current(task)))
         && [old, new].iter().all(|task| !wants_to_move(pass, service, task))
+}
+
+/// Whether a task and its replacement on another node may run at the same time.
+pub(crate) fn may_overlap(store: &Store, service: &Service, task: &Task) -> bool {
+    // The task of an earlier release gets a replacement like itself.
+    service.spec.may_overlap_across_nodes()
+        && (store.is_current(task) || service.spec_with(task.template).may_overlap_across_nodes())
+}
+
+/// Whether a task can stay wanted while its node is down and its replacement starts.
+pub(crate) fn may_return(service: &Service, task: &Task) -> bool {
+    service.job.is_none()
+        && service.spec.update.order != UpdateOrder::StopFirst
+        && service.spec.template.container.lease.is_none()
+        && !lease::has_one(service, task)
 }
 
 /// When a replacement is given up for the replica on a node that is back. On a node that
@@ -131,7 +146,7 @@ pub(crate) fn confirmed(
     node: &Node,
     (old, new): (&Task, &Task),
 ) -> ClusterTime {
-    if !lost::may_overlap(store, service, old) {
+    if !may_overlap(store, service, old) {
         return node.since + FIRST_REPORT;
     }
     let is_given_up = |task: &&&Task| {

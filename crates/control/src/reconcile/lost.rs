@@ -12,32 +12,29 @@
 //! Start-first replicas are also replaced when their node has [lost its engine](has_lost_engine), and so
 //! are tasks of jobs that have not begun. An engine's return needs no confirmation.
 
-use std::cell::OnceCell;
-use std::time::Duration;
+use std::{cell::OnceCell, time::Duration};
 
-use model::id::NodeId;
-use model::node::NodeClass;
-use model::service::Mode;
-use model::service::UpdateOrder;
-use model::time::ClusterTime;
 use model::{
     message,
     node::{Node, NodeState},
     service::{
-        Service,
+        Mode, Service,
         task::{DesiredState, Task},
     },
     status::Message,
+    time::ClusterTime,
 };
 use planted::Bug;
 use store::Store;
 
-use super::slot::{SlotTasks, is_healthy, is_on_lost_node, may_begin_elsewhere, node_of};
-use crate::enforce;
-use crate::lease;
+use super::{
+    pacing::DownServers,
+    slot::{SlotTasks, is_healthy, is_on_lost_node, may_begin_elsewhere, node_of},
+};
 use crate::{
+    enforce, lease,
     pass::{Key, Pass},
-    slots::{confirmed, is_outdated, wants_to_move},
+    slots::{confirmed, is_outdated, may_overlap, may_return, wants_to_move},
 };
 
 /// Between two replacements of a task on a lost engine, when the first has failed.
@@ -45,31 +42,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The silence after which a replica is replaced that allows no second one. Swarm waits as long, which
 /// covers most pauses and live migrations of virtual machines.
 const EXCLUSIVE_LOST_AFTER: Duration = Duration::from_secs(15);
-/// Servers that go down within this time have probably lost one switch, and return together.
-const LOST_TOGETHER: Duration = Duration::from_secs(10);
-/// The delay of a node's replacements for each server that was lost just before it, and the limit of their sum.
-const PACE: Duration = Duration::from_secs(5);
-const MAX_PACE: Duration = Duration::from_secs(60);
-
-/// The servers that are down, in the order in which they went.
-pub(crate) struct DownServers(Vec<(ClusterTime, NodeId)>);
-
-impl DownServers {
-    /// Linear in the nodes.
-    pub(crate) fn new(store: &Store) -> Self {
-        let is_down = |node: &&Node| (node.spec.class, node.state) == (NodeClass::Server, NodeState::Down);
-        let mut down: Vec<_> = store.nodes().filter(is_down).map(|node| (node.since, node.id)).collect();
-        down.sort_unstable();
-        Self(down)
-    }
-
-    /// How long the replacements of a node wait for those of other nodes.
-    fn delay_of(&self, node: &Node) -> Duration {
-        let first = self.0.partition_point(|(since, _)| *since + LOST_TOGETHER < node.since);
-        let own = self.0.partition_point(|other| *other < (node.since, node.id));
-        PACE.saturating_mul(u32::try_from(own - first).unwrap_or(u32::MAX)).min(MAX_PACE)
-    }
-}
 
 /// When a replica on a node that is down may be replaced; `None` for any other task.
 pub(crate) fn replace_at(
@@ -104,21 +76,6 @@ pub(crate) fn replace_at(
 /// Until when a replica waits for its node; `None` once that time is over.
 pub(crate) fn waits_until(pass: &Pass<'_>, service: &Service, task: &Task) -> Option<ClusterTime> {
     replace_at(pass.store, service, task, &pass.down_servers).filter(|at| *at > pass.now)
-}
-
-/// Whether a task and its replacement on another node may run at the same time.
-pub(crate) fn may_overlap(store: &Store, service: &Service, task: &Task) -> bool {
-    // The task of an earlier release gets a replacement like itself.
-    service.spec.may_overlap_across_nodes()
-        && (store.is_current(task) || service.spec_with(task.template).may_overlap_across_nodes())
-}
-
-/// Whether a task can stay wanted while its node is down and its replacement starts.
-pub(crate) fn may_return(service: &Service, task: &Task) -> bool {
-    service.job.is_none()
-        && service.spec.update.order != UpdateOrder::StopFirst
-        && service.spec.template.container.lease.is_none()
-        && !lease::has_one(service, task)
 }
 
 /// Whether the only active task of a slot is to be replaced now because its node has lost its

@@ -56,7 +56,7 @@ use model::{
 use planted::Bug;
 
 use self::state::{Blocker, Participation, SlotState};
-use crate::reconcile::reconnect;
+use crate::reconnect;
 use crate::{
     claims, enforce, home,
     home::Home,

@@ -24,7 +24,7 @@ use super::{
     takes_new,
 };
 use crate::reconcile::lost;
-use crate::reconcile::reconnect;
+use crate::reconnect;
 use crate::{
     enforce, order,
     pass::Pass,

@@ -156,7 +156,7 @@ impl Agent {
                     self.core.handle_event(Event::DataScanned { task, container, is_changed: false }, now);
                 }
                 Action::ListPorts { task, container } => {
-                    let listeners = agent_core::listening::Listeners::Hidden;
+                    let listeners = agent_core::event::Listeners::Hidden;
                     self.core.handle_event(Event::PortsListed { task, container, listeners }, now);
                 }
                 Action::KeepFiles { task, .. } => {

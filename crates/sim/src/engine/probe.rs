@@ -1,6 +1,6 @@
 //! What a container answers when its node's agent asks: the truth, a little late, and now and then nothing.
 
-use agent_core::listening::Listeners;
+use agent_core::event::Listeners;
 use agent_core::probes::ProbeRequest;
 use model::service::{
     probe::{Check, Diagnosis, DiagnosisBy, Probe, Probes},

@@ -22,8 +22,7 @@ use model::{
 };
 use store::Store;
 
-use super::slot::has_ended_for_good;
-use crate::needs;
+use crate::{needs, reconcile::slot::has_ended_for_good};
 
 /// Time for one slow start, and for the other service's replicas to be found disconnected.
 const ECHO_WITHIN: Duration = Duration::from_secs(600);
