@@ -213,7 +213,9 @@ fn nodes_are_declared_like_everything_else_and_apply_waits_for_replicas() {
     let told = ctl.say_to(&["diff", "-f", "-"], &web.replace("IMAGE", MIMIC_CHECKED));
     assert!(told.out.contains(&format!("replaces replicas: 1 on {other}, 2 on {other}")), "{}", told.all());
 
-    let free = format!("kind: node\nname: {name}\n");
+    let bare = format!("kind: node\nname: {name}\n");
+    assert_eq!(ctl.say_to(&["apply", "-f", "-"], &bare).out, format!("node/{name} unchanged"));
+    let free = format!("{bare}availability: active\nlabels: {{}}\n");
     assert_eq!(ctl.say_to(&["apply", "-f", "-"], &free).out, format!("node/{name} changed"));
     assert_eq!(ctl.say_to(&["apply", "-f", "-"], &free).out, format!("node/{name} unchanged"));
 }

@@ -1,7 +1,7 @@
 //! Two nodes that cannot reach each other for a while.
 
 use std::{
-    io::{Read, Write},
+    io::{ErrorKind, Read, Write},
     net::{TcpListener, TcpStream},
     time::Duration,
 };
@@ -168,7 +168,12 @@ fn a_task_loses_its_clients_on_a_node_that_the_managers_gave_up() {
     home.table.peers.clear();
     there.configure(home);
     task.set_read_timeout(Some(LIMIT / 30)).unwrap();
-    assert!(task.read(&mut [0]).is_err(), "after a switch has restarted, nodes come back one by one");
+    let read = |task: &mut TcpStream| task.read(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(
+        read(&mut task),
+        Err(ErrorKind::WouldBlock),
+        "after a switch has restarted, nodes come back one by one"
+    );
     task.set_read_timeout(Some(LIMIT)).unwrap();
-    assert_eq!(task.read(&mut [0]).unwrap(), 0, "a database would keep its locks");
+    assert_eq!(read(&mut task), Err(ErrorKind::ConnectionReset), "a database would keep its locks");
 }

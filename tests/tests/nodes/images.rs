@@ -369,7 +369,6 @@ fn stop_first_update_with_a_mistyped_path_stops_nothing() {
     assert!(failed.err.contains("/nowhere/at/all; create it"), "{}", failed.all());
     assert_eq!(running(), before, "no replica was touched");
 
-    place.ok(&["service", "rollback", "web"]);
     place.ok(&[
         "policy",
         "set",
@@ -384,7 +383,6 @@ fn stop_first_update_with_a_mistyped_path_stops_nothing() {
     let failed = place.say(&["service", "update", "web", "--device", "/dev/ttyUSB77"]);
     assert!(failed.code == 3 && failed.err.contains("on this node: /dev/ttyUSB77"), "{}", failed.all());
     assert_eq!(running(), before, "nor for a device");
-    place.ok(&["service", "rollback", "web"]);
     place.ok(&["service", "update", "web", "--device", "/dev/zero"]);
 }
 

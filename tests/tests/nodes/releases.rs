@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tests::cluster::ctl::Said;
-use tests::image::{MIMIC_1, MIMIC_2, MIMIC_BROKEN, MIMIC_FAILING};
+use tests::image::{MIMIC_1, MIMIC_2, MIMIC_BROKEN, MIMIC_CHECKED, MIMIC_FAILING};
 use tests::load::{Load, Plan};
 use tests::wait;
 
@@ -293,7 +293,13 @@ fn way_back_leads_past_releases_that_were_never_done_and_is_taken_once() {
 #[test]
 fn why_names_a_target_port_on_which_nothing_listens() {
     let Some(site) = Site::shared("wrong target") else { return };
-    site.create("web", 1, &["--publish", "published=80,target=81,http"]);
+    site.declare("unchecked", &["--publish", "published=8080,target=82", MIMIC_1]);
+    let waits = || site.cluster.ctl().say(&["why", "unchecked"]).out.contains("port 82").then_some(());
+    wait::until_every(tests::cluster::ASK, "why to name the port", PATIENCE, waits).expect("told");
+    site.ok(&["service", "rm", "unchecked"]);
+
+    // A declared check decides about readiness, so only the proxy finds the port closed.
+    site.create("web", 1, &["--publish", "published=80,target=81,http", MIMIC_CHECKED]);
     let target = SocketAddr::from((site.host().address(), 80));
     let is_told = || {
         drop(site.host().get(target, "/version"));

@@ -84,7 +84,7 @@ fn service_is_created_scaled_updated_rolled_back_and_removed() {
 }
 
 #[test]
-fn update_to_a_version_that_does_not_start_pauses_and_no_replica_was_lost() {
+fn update_to_a_version_that_does_not_start_is_rolled_back_and_no_replica_was_lost() {
     let Some(site) = Site::shared("a bad update") else { return };
     site.create("web", 3, &[MIMIC_CHECKED]);
     let said = site.cluster.ctl().say(&[
@@ -98,10 +98,10 @@ fn update_to_a_version_that_does_not_start_pauses_and_no_replica_was_lost() {
         "10s",
         "web",
     ]);
-    assert_eq!(said.code, 3, "paused: {said:?}");
+    assert_eq!(said.code, 3, "{said:?}");
     let healthy = site.cluster.tasks("web").expect("tasks").into_iter().filter(|task| task.is_healthy());
     assert_eq!(healthy.count(), 3, "the one that was to be replaced is still there");
-    site.ok(&["service", "rollback", "web"]);
+    assert!(!site.ok(&["get", "service/web", "-o", "yaml"]).contains("MIMIC_FAIL_INIT"), "rolled back");
     site.cluster.wait_healthy("web", 3, PATIENCE).expect("whole again");
 }
 

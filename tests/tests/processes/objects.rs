@@ -160,9 +160,9 @@ fn declarations_that_need_each_other_come_and_go_in_one_run() {
     cluster.ctl().ok(&user).expect("a user");
     for (ctl, lines) in [(cluster.ctl(), of_admin), (&cluster.ctl().with_config(context), of_team)] {
         let file = write(cluster.dir(), "all.yaml", &lines.replace("\n        ", "\n---\n"));
-        for verb in ["apply", "diff", "delete", "delete"] {
-            let said = ctl.say(&[verb, "-f", &file]);
-            assert_eq!(said.code, 0, "{verb}: {}", said.all());
+        for verb in [&["apply", "--detach"][..], &["diff"], &["delete"], &["delete"]] {
+            let said = ctl.say(&[verb, &["-f", &file]].concat());
+            assert_eq!(said.code, 0, "{verb:?}: {}", said.all());
         }
     }
     let wrong = of_team.replace("\n        ", "\n---\n").replace("0 2 * * *", "nonsense");
