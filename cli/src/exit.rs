@@ -148,7 +148,7 @@ impl Failures {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
-        let told = matches!(&self.problems[..], [only] if only.to_string() == self.message);
+        let told = matches!(&self.problems[..], [only] if self.message.starts_with(&only.to_string()));
         if !told {
             for problem in &self.problems {
                 write!(f, "\n  {problem}")?;

@@ -171,7 +171,8 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub async fn watch(&self) -> Result<Events> {
-        let request = message(&Request::Watch { after: None, until: None }, Duration::from_secs(600))?;
+        let request =
+            message(&Request::Watch { after: None, until: None, stack: None }, Duration::from_secs(600))?;
         let mut events =
             Events { stream: self.control.clone().watch(request).await?.into_inner(), ready: Vec::new() };
         // The first answer says where the stream stands; from here on nothing is missed.

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
+use model::access::Scope;
 
 use super::{ListFlags, Names};
 
@@ -59,6 +60,9 @@ pub struct AlertSet {
     /// Only about services, nodes and managers of this name, or of this beginning as in 'mx-*'; may be given several times
     #[arg(long, value_name = "NAME")]
     pub about: Vec<String>,
+    /// Only about the services of this team, which then manages the alert: LABEL=VALUE [default: your only team]
+    #[arg(long, value_name = "TEAM")]
+    pub team: Option<Scope>,
     /// How long something has to last until it is told
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = crate::value::duration)]
     pub after: Duration,

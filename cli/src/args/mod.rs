@@ -431,9 +431,9 @@ pub enum Command {
     Backup(Backup),
     /// Write one file for whoever helps from afar: all there is about the cluster, and no secret
     SupportBundle(SupportBundle),
-    /// Explain why a service, task or node is as it is
+    /// Explain why a service, stack, task or node is as it is
     Why {
-        /// A service, task or node
+        /// A service, stack, task or node
         reference: String,
     },
     /// Bring over what another orchestrator runs

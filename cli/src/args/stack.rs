@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{KeepMigration, ListFlags, ShowValues, WaitFlags};
+use super::{KeepMigration, ListFlags, Logs, ShowValues, WaitFlags};
 
 /// `stack …`
 #[derive(Debug, Subcommand)]
 pub enum StackCommand {
-    /// Bring an application into the cluster as its Compose files say, as one release that goes back as a whole
+    /// Deploy Compose files as a new revision, which is rolled back as a whole if a service or job fails
     Deploy {
         /// The files.
         #[command(flatten)]
@@ -26,6 +26,9 @@ pub enum StackCommand {
         /// The files.
         #[command(flatten)]
         files: ComposeFiles,
+        /// Predict a deployment with --prune
+        #[arg(long)]
+        prune: bool,
         /// End with 1 when there is something to change, and with 2 after an error
         #[arg(long)]
         exit_code: bool,
@@ -71,14 +74,30 @@ pub enum StackCommand {
         #[command(flatten)]
         values: ShowValues,
     },
-    /// Take back what the last deployment changed
+    /// List the kept revisions of a stack, and how their deployments ended
+    History {
+        /// Which
+        stack: String,
+    },
+    /// Print the logs of all services of a stack
+    #[command(mut_arg("of", |arg| arg.help("The stack").value_name("STACK")))]
+    Logs(Logs),
+    /// Restore an earlier revision, with its configs and crons
     Rollback {
         /// Which
         stack: String,
-        /// Do nothing if the releases of the newest deployment have gone back already, such as
-        /// after a failed one
+        /// The revision, from `stack history`. Default: the last good one before the current one
+        #[arg(long, value_name = "REVISION")]
+        to: Option<u64>,
+        /// Do nothing if the newest deployment is a rollback or was rolled back
         #[arg(long)]
         once: bool,
+        /// Restore the revision's replica counts too
+        #[arg(long)]
+        with_counts: bool,
+        /// Restore the revision's values of secrets too
+        #[arg(long)]
+        with_secrets: bool,
         /// What a migration needs.
         #[command(flatten)]
         migration: KeepMigration,

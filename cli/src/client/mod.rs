@@ -281,12 +281,17 @@ impl Client {
 
     /// Follows events after a revision, or from now. It resumes by itself when a manager goes away.
     pub fn watch(&self, after: Option<Revision>) -> WatchStream<'_> {
-        WatchStream::new(self, after, None)
+        WatchStream::new(self, after, None, None)
+    }
+
+    /// Follows the events of a stack and of its services after an index of the log.
+    pub fn watch_stack(&self, stack: &str, index: u64) -> WatchStream<'_> {
+        WatchStream::new(self, Some(Revision { index, ordinal: u32::MAX }), None, Some(stack.to_owned()))
     }
 
     /// Reads events after a revision, until all up to an index of the log were told.
     pub fn read_events(&self, after: Option<Revision>, until: u64) -> WatchStream<'_> {
-        WatchStream::new(self, after, Some(until))
+        WatchStream::new(self, after, Some(until), None)
     }
 
     /// Opens log streams.

@@ -56,8 +56,13 @@ pub enum WatchItem {
 pub struct WatchStream<'a>(LocalBoxStream<'a, Result<WatchItem, Failure>>);
 
 impl<'a> WatchStream<'a> {
-    pub(super) fn new(client: &'a Client, after: Option<Revision>, until: Option<u64>) -> Self {
-        let watch = Watch { client, after, until, open: None };
+    pub(super) fn new(
+        client: &'a Client,
+        after: Option<Revision>,
+        until: Option<u64>,
+        stack: Option<String>,
+    ) -> Self {
+        let watch = Watch { client, after, until, stack, open: None };
         Self(stream::unfold(watch, async |mut watch| Some((watch.next().await, watch))).boxed_local())
     }
 
@@ -74,6 +79,7 @@ struct Watch<'a> {
     client: &'a Client,
     after: Option<Revision>,
     until: Option<u64>,
+    stack: Option<String>,
     open: Option<Streaming<CallReply>>,
 }
 
@@ -118,7 +124,8 @@ impl Watch<'_> {
     }
 
     async fn connect(&self, attempts: &mut Attempts) -> Result<Option<Streaming<CallReply>>, Failure> {
-        let request = Request::Watch { after: self.after, until: self.until }.to_bytes();
+        let request =
+            Request::Watch { after: self.after, until: self.until, stack: self.stack.clone() }.to_bytes();
         let envelope = self.client.envelope(request, RequestId(0), Duration::ZERO);
         let mut stub = self.client.stub(self.client.current());
         let opened =

@@ -17,6 +17,7 @@ use model::{
         ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep,
         Service, TemplateVersion, task::Task,
     },
+    status::ReasonCode,
 };
 
 use super::{
@@ -39,6 +40,9 @@ use crate::{
 const ATTEMPTS: usize = 5;
 /// A task's last lines come on a stream of their own, which may open after the event that ends the waiting.
 const LINES_PATIENCE: Duration = Duration::from_secs(1);
+
+/// A deploy token may not read its service's stack, so `--wait-busy` asks again at this pace.
+const STACK_RETRY: Duration = Duration::from_secs(5);
 
 /// Runs `deploy`.
 ///
@@ -118,6 +122,14 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
             Err(failure) if failure.api == Some(ErrorCode::Conflict) => failure,
             Err(failure) => return Err(failure),
         };
+        if refused.has(ReasonCode::DeploymentRuns) {
+            let left = patience
+                .and_then(|until| until.checked_duration_since(Instant::now()))
+                .ok_or_else(|| refused.clone())?;
+            output::note(format!("{refused}; waiting for its end"));
+            tokio::time::sleep(left.min(STACK_RETRY)).await;
+            continue;
+        }
         let (again, index) = wait::view(&client, service.id.to_string()).await?;
         // The same tag may be on its way with other contents; or with these, brought at the same
         // moment.

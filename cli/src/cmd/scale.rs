@@ -7,7 +7,7 @@ use model::{
     service::{Mode, RolloutState, Slot, task::Task},
 };
 
-use super::Session;
+use super::{Session, names};
 use crate::{
     args::{Scale, WaitFlags},
     client::Client,
@@ -22,17 +22,18 @@ use crate::{
 
 /// `scale a=3 b=2`
 pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
-    let wanted = targets(&scale.targets)?;
+    let mut wanted = targets(&scale.targets)?;
     let client = session.client()?;
     let (mut targets, mut untried) = (Vec::new(), Vec::new());
     let mut problems = Problems::default();
-    for (reference, count) in &wanted {
-        let service = wait::view(&client, reference.clone()).await?.0.service;
+    for (reference, count) in &mut wanted {
+        let service = names::service_or_main(&client, reference).await?.service;
+        reference.clone_from(&service.spec.name);
         if service.spec.mode == Mode::Global {
-            problems.add(reference, "is global: it has one task on every node that fits, no count");
+            problems.add(&*reference, "is global: it has one task on every node that fits, no count");
         }
         if targets.iter().any(|target: &Target| target.id == service.id) {
-            problems.add(reference, "is named twice");
+            problems.add(&*reference, "is named twice");
         }
         // A way back that is under way has not failed for this change.
         let rollback = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::RollingBack);
@@ -83,6 +84,14 @@ pub async fn finish(
     let waited = wait::bounded(client, "the change", waiting).await;
     progress.finish();
     let views = waited?;
+    for view in &views {
+        wait::warn_of_closed_ports(client, &view.service).await;
+    }
+    Ok(arrived(session, &views, index, flags))
+}
+
+/// Prints the services that are as declared now.
+pub fn arrived(session: &Session, views: &[ServiceView], index: u64, flags: &WaitFlags) -> Code {
     let runs_nowhere = |view: &&ServiceView| {
         let spec = &view.service.spec;
         let runs = |task: &Task| task.is_active() && !is_unheard(view, task);
@@ -91,12 +100,9 @@ pub async fn finish(
     for name in views.iter().filter(runs_nowhere).map(|view| &view.service.spec.name) {
         output::warn(format!("{name} runs on no node: orchctl why {name}"));
     }
-    for view in &views {
+    for view in views {
         let is_surplus = |slot| matches!(slot, Slot::Replica(number) if view.service.rank(number).is_none());
         wait::warn_of_replicas_out_of_reach(view, |task| task.slot != Slot::HOOK && is_surplus(task.slot));
-        wait::warn_of_closed_ports(client, &view.service).await;
-    }
-    for view in &views {
         warn_of_skipped(view);
         if view.service.rollout.as_ref().is_some_and(|it| it.awaits_manual_promotion()) {
             output::note(how_to_promote(&view.service));
@@ -113,7 +119,7 @@ pub async fn finish(
         let services: Vec<_> = views.iter().map(summary).collect();
         json::print(&serde_json::json!({ "index": index, "state": state, "services": services }));
     }
-    Ok(Code::DONE)
+    Code::DONE
 }
 
 /// Warns if a release is over, and some replicas do not have it.
@@ -128,7 +134,8 @@ pub fn warn_of_skipped(view: &ServiceView) {
     }
 }
 
-fn detached(session: &Session, targets: &[Target], index: u64, quiet: bool) -> Code {
+/// Prints the services whose change the managers have accepted.
+pub fn detached(session: &Session, targets: &[Target], index: u64, quiet: bool) -> Code {
     if session.global.json {
         let services: Vec<serde_json::Value> =
             targets.iter().map(|t| serde_json::json!({ "id": t.id, "name": t.name })).collect();

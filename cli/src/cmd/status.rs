@@ -1,6 +1,10 @@
 //! `status` and `why`
 
 use model::{
+    message,
+    request::{ApiError, ErrorCode},
+};
+use model::{
     request::{ClusterStatus, Request},
     status::Message,
     time::ClusterTime,
@@ -32,7 +36,8 @@ pub async fn why(session: &Session, reference: String) -> Result<Code, Failure> 
     let messages: Vec<Message> = session.client()?.ask(Request::Explain(reference.clone())).await?;
     let sentences = Vec::from_iter(messages.iter().map(Message::to_string));
     if sentences.is_empty() {
-        return Err(Failure::error(format!("there is no service, task or node \"{reference}\"")));
+        let reason = message!(NotFound { kind: "service, stack, task or node", name: reference });
+        return Err(ApiError::new(ErrorCode::NotFound, reason).into());
     }
     session.print(&sentences, || sentences.join("\n"));
     Ok(Code::DONE)

@@ -33,12 +33,14 @@ use std::{
 };
 
 use model::{
+    cluster::sealed::Clear,
     service::{
         Mode, RestartPolicy, ServiceSpec,
         cron::CronSpec,
-        item::{ItemKind, MAX_VALUE},
+        item::{ItemKind, ItemSpec, MAX_VALUE},
         job::JobPolicy,
     },
+    stack::{StackItem, StackObjectKind, StackSpec},
     traffic::network::NetworkSpec,
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
@@ -95,12 +97,39 @@ pub struct Stack {
     pub external_volumes: BTreeSet<String>,
     /// Services, each behind those that it needs.
     pub services: Vec<ServiceSpec>,
+    /// The services whose replica count the files name.
+    pub counted: BTreeSet<String>,
     /// Services with a schedule: each time makes a job.
     pub crons: Vec<CronSpec>,
     /// Services, by their names in the cluster, whose profile is not asked for: those that run go on.
     pub left_out: BTreeSet<String>,
     /// What became of each key.
     pub remarks: Vec<Remark>,
+}
+
+impl Stack {
+    /// What the managers get.
+    pub fn spec(&self) -> StackSpec {
+        let item = |file: &StackFile| {
+            let labels = self.labels.clone().into_iter().chain(file.labels.clone()).collect();
+            let spec = ItemSpec { kind: file.kind, name: file.name.clone(), labels, template: false };
+            StackItem { spec, value: Clear::new(file.value.clone()) }
+        };
+        let left_out = self.left_out.iter().flat_map(|name| {
+            [StackObjectKind::Service.named(name), StackObjectKind::Cron.named(cron_name(name))]
+        });
+        let networks = self.declared_networks.iter().map(|name| StackObjectKind::Network.named(name));
+        let files = self.declared_files.iter().map(|(kind, name)| StackObjectKind::from(*kind).named(name));
+        StackSpec {
+            services: self.services.clone(),
+            counted: self.counted.clone(),
+            crons: self.crons.clone(),
+            networks: self.networks.clone(),
+            items: self.files.iter().map(item).collect(),
+            spared: left_out.chain(networks).chain(files).collect(),
+            external_volumes: self.external_volumes.clone(),
+        }
+    }
 }
 
 /// A secret or config of a stack.
@@ -367,7 +396,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         .into_iter()
         .map(|(name, section)| service::convert(&name, section, &known, &mut said))
         .collect();
-    let service::Said { mut crons, may_end, links } = said;
+    let service::Said { mut crons, may_end, links, counted } = said;
     let complete: BTreeSet<String> = known.complete.iter().map(|name| known.scoped(name)).collect();
     for name in may_end
         .iter()
@@ -452,6 +481,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         files,
         services,
         crons,
+        counted,
         left_out,
         remarks: Vec::new(),
     }

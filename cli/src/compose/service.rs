@@ -39,6 +39,8 @@ pub(super) struct Said {
     pub may_end: Vec<String>,
     /// Who calls whom how.
     pub links: Vec<[String; 3]>,
+    /// Those whose replica count is written.
+    pub counted: BTreeSet<String>,
 }
 
 /// A service as the cluster has it.
@@ -52,6 +54,10 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     }
     restart(&mut section, &mut spec.template.restart);
     let has_scale = section.has("scale");
+    let writes = |key, name| section.peek(key).is_some_and(|keys| !keys[name].is_null());
+    if has_scale || writes("deploy", "replicas") || writes(OWN, "replicas") || writes(OWN, "file") {
+        said.counted.insert(spec.name.clone());
+    }
     resources(&mut section, &mut spec);
     if let Some(deploy) = section.section("deploy") {
         let before = spec.clone();

@@ -46,6 +46,7 @@ pub fn row(event: &Event, node: impl Fn(NodeId) -> String) -> Table {
         EventKind::Network { name, change, .. } => {
             ("network", name.clone(), none(), none(), change.to_string())
         }
+        EventKind::Stack { name, state, .. } => ("stack", name.clone(), none(), none(), state.to_string()),
         EventKind::Token { id, change } => ("token", id.to_string(), none(), none(), change.to_string()),
         EventKind::Item { kind: ItemKind::Secret, name, change } => {
             ("secret", name.clone(), none(), none(), change.to_string())
@@ -73,6 +74,7 @@ pub fn what(kind: &EventKind) -> String {
         }
         EventKind::Member { id, name, change } => format!("manager {name} ({id}) {change}"),
         EventKind::Network { name, change, .. } => format!("network {name} {change}"),
+        EventKind::Stack { name, revision, state } => format!("stack {name} revision {revision} {state}"),
         EventKind::Token { id, change } => format!("token {id} {change}"),
         EventKind::Item { kind, name, change } => format!("{kind} {name} {change}"),
     }

@@ -39,7 +39,7 @@ pub fn bindings(bindings: &[Binding], now: ClusterTime) -> Table {
         let used = binding.used.map_or_else(|| "never".to_owned(), |at| age::since(at, now));
         table.row([
             spec.name.clone(),
-            spec.service.clone(),
+            spec.grant().subject(),
             spec.image.clone(),
             spec.grant().verbs(),
             spec.issuer.clone(),
@@ -59,7 +59,7 @@ pub fn binding(binding: &Binding, now: ClusterTime) -> String {
     let used = binding.used.map_or_else(|| "never".to_owned(), |at| format!("{} ago", age::since(at, now)));
     [
         format!("name:         {}", spec.name),
-        format!("service:      {}", spec.service),
+        format!("service:      {}", spec.grant().subject()),
         format!("images:       {}", spec.image),
         format!("allows:       {}", spec.grant().verbs()),
         format!("issuer:       {}", spec.issuer),

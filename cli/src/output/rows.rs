@@ -223,15 +223,7 @@ pub fn deploy_tokens(views: &[DeployTokenView], now: ClusterTime) -> Table {
         let expires = if view.expired { "expired".to_owned() } else { age::until(view.expires, now) };
         let used = view.used.map_or_else(|| "never".to_owned(), |at| age::since(at, now));
         let by = view.by.to_string();
-        table.row([
-            spec.name.clone(),
-            spec.service.clone(),
-            spec.image.clone(),
-            spec.verbs(),
-            expires,
-            used,
-            by,
-        ]);
+        table.row([spec.name.clone(), spec.subject(), spec.image.clone(), spec.verbs(), expires, used, by]);
     }
     table
 }

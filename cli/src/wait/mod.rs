@@ -3,7 +3,7 @@
 //! The cluster does the work; waiting only looks. So Ctrl-C and `--timeout` end the looking and never the change.
 
 pub mod converge;
-mod pinned;
+pub mod pinned;
 
 #[cfg(test)]
 mod tests;
@@ -144,7 +144,7 @@ fn cut_off(mut failure: Failure, what: &str) -> Failure {
 
 /// Shows the lines, and keeps some that are not done for [`bounded`]. They outlast a look at which
 /// all is well: a replica that only crashes is running most of the time.
-fn show(client: &Client, progress: &mut Progress, lines: &[Line]) {
+pub fn show(client: &Client, progress: &mut Progress, lines: &[Line]) {
     progress.show(lines);
     let mut open: Vec<&Line> = lines.iter().filter(|line| !line.done).collect();
     // First those that give a reason.
@@ -250,37 +250,6 @@ pub async fn stopped(client: &Client, ids: BTreeSet<ServiceId>, index: u64) -> R
     until(client, index, |event| concerns(event, &ids), look).await
 }
 
-/// Waits while a migration of these services runs, for at most its timeout. `tell` gets the name
-/// of the first service that is waited for.
-///
-/// # Errors
-/// Those of the watch.
-pub async fn migrations(
-    client: &Client,
-    ids: BTreeSet<ServiceId>,
-    tell: impl FnOnce(&str),
-) -> Result<(), Failure> {
-    let began = Instant::now();
-    let migrating = async || {
-        for id in &ids {
-            let Ok((ServiceView { service, tasks, .. }, seen)) = view(client, id.to_string()).await else {
-                continue;
-            };
-            let runs = |task: &Task| {
-                task.running_migration(&service).is_some_and(|hook| began.elapsed() < hook.timeout)
-            };
-            if tasks.iter().any(runs) {
-                return Some((service.spec.name.clone(), seen));
-            }
-        }
-        None
-    };
-    let Some((name, index)) = migrating().await else { return Ok(()) };
-    tell(&name);
-    let look = async || Ok(migrating().await.map_or((Some(()), index), |(_, seen)| (None, seen)));
-    until(client, index, |event| concerns(event, &ids), look).await
-}
-
 /// Waits until a job has come to its end. With `speaks` it shows its own lines as soon as it runs.
 ///
 /// # Errors
@@ -331,16 +300,21 @@ pub async fn begin_removal(client: &Client, views: &[ServiceView]) -> Result<u64
                 return Err(failure);
             }
         }
-        warn_of_replicas_out_of_reach(view, |_| true);
-        for volume in volumes_of_removed_nodes(view) {
-            output::warn(format!(
-                "service {} waited for volume {volume} of a removed node; deployed again, it may begin with an \
-                 empty one without waiting",
-                view.service.spec.name
-            ));
-        }
+        warn_of_removal(view);
     }
     Ok(index)
+}
+
+/// Warns of what the removal of a service leaves behind. `view` is of before the removal.
+pub fn warn_of_removal(view: &ServiceView) {
+    warn_of_replicas_out_of_reach(view, |_| true);
+    for volume in volumes_of_removed_nodes(view) {
+        output::warn(format!(
+            "service {} waited for volume {volume} of a removed node; deployed again, it may begin with an \
+             empty one without waiting",
+            view.service.spec.name
+        ));
+    }
 }
 
 /// The volumes of a service of which a replica waits whose last container was on a removed node.
@@ -546,14 +520,18 @@ pub async fn warn_of_closed_ports(client: &Client, service: &Service) {
     }
     // The change is done, whatever becomes of this question.
     let view = client.ask::<EndpointsView>(Request::GetEndpoints(service.id.to_string())).await;
+    warn_of_port_problems(&service.spec.name, view.into_iter().flat_map(|view| view.problems));
+}
+
+/// The same, of the problems that the nodes report.
+pub fn warn_of_port_problems(name: &str, problems: impl Iterator<Item = Message>) {
     let is_closed = |problem: &Message| {
         [ReasonCode::PortNotOpened, ReasonCode::CertificateExpired, ReasonCode::CertificateWrongHost]
             .into_iter()
             .any(|code| problem.has(code))
     };
-    let mut closed = view.into_iter().flat_map(|view| view.problems).filter(is_closed);
+    let mut closed = problems.filter(is_closed);
     if let Some(first) = closed.next() {
-        let name = &service.spec.name;
         let more = closed.next().map(|_| format!("; for the other nodes: orchctl why {name}"));
         output::warn(format!("{name}: {first}{}", more.unwrap_or_default()));
     }
@@ -632,6 +610,7 @@ fn concerns(event: &Event, services: &BTreeSet<ServiceId>) -> bool {
         EventKind::Member { .. }
         | EventKind::Network { .. }
         | EventKind::Token { .. }
+        | EventKind::Stack { .. }
         | EventKind::Item { .. } => false,
     }
 }
@@ -682,7 +661,7 @@ fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
 }
 
 /// Begins the last line of a failure, which names what was still being waited for.
-pub const UNFINISHED: &str = "not finished at that moment: ";
+const UNFINISHED: &str = "not finished at that moment: ";
 
 /// Adds the names and states of the view's nodes.
 pub fn refresh_nodes(nodes: &mut Nodes, view: &ServiceView) {

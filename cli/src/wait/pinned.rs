@@ -3,7 +3,7 @@
 use model::{request::ServiceView, service::task::Task};
 
 /// The notice about a replica that its data pins, if no earlier replica of the service was pinned.
-pub(super) fn notice(view: &ServiceView) -> Option<String> {
+pub fn notice(view: &ServiceView) -> Option<String> {
     let service = &view.service;
     let replica = view.tasks.iter().find(|task| task.is_active() && task.pinned_by(service).is_some())?;
     let is_earlier =

@@ -412,6 +412,8 @@ fn the_same_declaration_again_does_not_pass_by_a_later_release() {
         hook_waits: false,
         former_ports: Vec::new(),
         keeps_image: false,
+        deployment: None,
+        follows_migration: false,
     };
     (service.releases, service.template) = (vec![repeated.into()], TemplateVersion(3));
     service.rollout = Some(Rollout { target: service.template, ..rollout(RolloutState::Done) });

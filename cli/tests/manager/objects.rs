@@ -169,6 +169,8 @@ pub fn with_migration() -> Service {
             hook_waits: false,
             former_ports: Vec::new(),
             keeps_image: false,
+            deployment: None,
+            follows_migration: false,
         })
     };
     service.releases = vec![release(1, &first), release(2, &service.spec)];

@@ -33,7 +33,7 @@ use crate::{
         nodes::Nodes,
         view::{built, follow},
     },
-    stack, standby,
+    standby,
 };
 
 /// The control loop of a leader.
@@ -169,7 +169,7 @@ impl Control {
                 self.cluster = true
             }
             // Each decision compares the managers' version anyway.
-            Change::Member(_) | Change::Network(_) | Change::Object(..) => {}
+            Change::Member(_) | Change::Stack(_) | Change::Network(_) | Change::Object(..) => {}
         }
     }
 
@@ -200,8 +200,7 @@ impl Control {
         let waiting = self.first_reports.as_mut().map(|first| std::mem::take(&mut first.waiting));
         waiting.into_iter().flatten().for_each(|key| self.note(key));
         self.first_reports.take_if(|_| now >= self.began + READY_NODES_REPORT);
-        let failed = stack::Failed::default();
-        self.look_at_dependents(store, &failed);
+        self.look_at_dependents(store);
         let mut pass = Pass {
             store,
             now,
@@ -212,7 +211,6 @@ impl Control {
             stuck: Default::default(),
             longest_ready: Default::default(),
             down_servers: Default::default(),
-            failed,
             claims: None,
             holds_claims: false,
             after_moves: Default::default(),
@@ -347,9 +345,8 @@ impl Control {
         }
     }
 
-    /// What becomes of a service concerns those that need it, those that wait for a volume, and
-    /// its stack.
-    fn look_at_dependents<'s>(&mut self, store: &'s Store, failed: &stack::Failed<'s>) {
+    /// What becomes of a service concerns those that need it, and those that wait for a volume.
+    fn look_at_dependents(&mut self, store: &Store) {
         if !self.soft.waiting_for_home.is_empty() {
             // One that is gone may have had some.
             let has_volumes = |id: &ServiceId| {
@@ -371,10 +368,7 @@ impl Control {
                 self.services.entry(id).or_default();
             }
         }
-        // A deployment may still be arriving when one of its services has been taken back.
-        let changed = self.services.keys().filter_map(|id| store.service(*id));
-        let failed: Vec<_> = changed.filter_map(|service| failed.before(store, service)).collect();
-        self.services.extend(failed.into_iter().map(|failed| (failed.id, 0)));
+
         if self.soft.needed.is_empty() {
             return;
         }

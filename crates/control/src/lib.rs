@@ -36,7 +36,7 @@ pub mod routes;
 mod scheduler;
 mod slots;
 mod sole_writer;
-mod stack;
+pub mod stack;
 mod standby;
 mod status;
 mod upgrade;
@@ -65,6 +65,7 @@ pub use status::{
     explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting},
     explain_jobs::waiting_cron,
     explain_traffic::problems_on_nodes,
+    service::{task_node, wanted_beside, wanted_tasks},
 };
 pub use volume_loss::required_volumes;
 pub use volumes::{

@@ -16,7 +16,6 @@ use store::Store;
 use crate::{
     needs,
     reconcile::slot::{fits_nowhere, is_healthy},
-    stack,
 };
 
 /// The service for whose release this one waits.
@@ -61,25 +60,15 @@ fn comes_first(store: &Store, service: &Service, needed: &Service) -> bool {
     let Some(other) = &needed.rollout else { return false };
     let own = service.rollout.as_ref();
     let goes_back = own.is_some_and(|own| own.state == RolloutState::RollingBack);
-    if !goes_back && (stack::follows_back(store, service, needed) || has_gone_back(service, needed)) {
-        return true;
-    }
+
     // Canaries that were good may have lost their node.
     if !other.state.is_open() || other.state == RolloutState::AwaitingPromotion {
         return false;
     }
     let may_migrate = service.job.is_some() || own.is_some_and(|own| own.hook.is_some());
     let is_frozen = || frozen_node(store, needed).is_some();
-    // A release that still waits is no change to the next deployment of its stack.
-    let has_waited = own
-        .is_some_and(|own| own.resumed.is_some() || own.from.is_some_and(|from| from.0 + 1 < own.target.0));
-    let deployments = stack::brought_by(service).zip(stack::brought_by(needed));
-    let is_deployed_with = deployments
-        .is_some_and(|(own, other)| own == other || (own.0 == other.0 && (may_migrate || has_waited)));
     let is_due = if goes_back {
         other.state == RolloutState::RollingBack && !store.starts_first(needed) && !is_frozen()
-    } else if is_deployed_with {
-        !service.overrides_freezes() || !is_frozen()
     } else {
         // As for a new value of a secret that both mount.
         let is_one_change = own.is_some_and(|own| own.started == other.started);
@@ -91,12 +80,6 @@ fn comes_first(store: &Store, service: &Service, needed: &Service) -> bool {
             && (is_healthy(store, task) || (!may_migrate && fits_nowhere(task)))
     };
     is_due && !store.replicas_of_service(needed.id).any(has_arrived)
-}
-
-/// Whether a needed service of its stack has left the release that this one was deployed with.
-pub(crate) fn has_gone_back(service: &Service, needed: &Service) -> bool {
-    let is_later = needed.rollout.as_ref().zip(begun(service)).is_some_and(|(it, begun)| it.started > begun);
-    is_later && stack::has_left_deployment(service, needed)
 }
 
 /// A frozen node that keeps a service from its newest release: it has a replica that is behind, or

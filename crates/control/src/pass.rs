@@ -36,7 +36,7 @@ use crate::{
     room::StuckByNode,
     scheduler::{Batch, Want, nodes::Nodes, place_restart},
     slots::SLACK,
-    sole_writer, stack, standby, upgrade, volume_loss,
+    sole_writer, standby, upgrade, volume_loss,
     volumes::{loads, local_data, local_data::Pin, writers},
     words,
 };
@@ -156,7 +156,6 @@ pub(crate) struct Pass<'a> {
     pub(crate) longest_ready: FxHashMap<ServiceId, Option<(ClusterTime, ClusterTime)>>,
     /// Found when the first lost replica asks.
     pub(crate) down_servers: OnceCell<DownServers>,
-    pub(crate) failed: stack::Failed<'a>,
     /// The room that jobs leave to replicas, once a job has asked.
     pub(crate) claims: Option<Arc<Claims>>,
     /// That room counts as taken in `nodes`, for the job that is being looked at.

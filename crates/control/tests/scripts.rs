@@ -9,6 +9,8 @@ mod common;
 mod jobs;
 #[path = "common/random.rs"]
 mod random;
+#[path = "common/stacks.rs"]
+mod stacks;
 
 use std::{fmt::Write as _, path::Path, time::Duration};
 
@@ -29,7 +31,7 @@ use model::{
         container::{Mount, MountSource, PortSpec},
         task::{DesiredState, Exit, Health, Task, TaskState},
     },
-    stack::{DEPLOYED, NAMESPACE},
+    stack::NAMESPACE,
     status::scramble_messages,
     traffic::route::{HttpPort, IngressPort},
     volume::{DataNote, MoveStep, VolumeFailover, VolumeMove, VolumeSpec},
@@ -136,11 +138,11 @@ fn a_job_that_has_not_begun_leaves_a_lost_engine_unless_it_must_run_once() {
 #[test]
 fn events_add_no_passes_while_a_stack_waits_for_its_migration() {
     let mut world = World::new();
-    let script = include_str!("scripts/stack_back_in_migration.txt");
-    for line in script.lines().filter_map(|line| line.strip_prefix("> ")).take_while(|line| *line != "tasks")
-    {
-        operate(&mut world, &Vec::from_iter(line.split(' ')), line, line, &mut String::new());
-    }
+    steps(
+        &mut world,
+        "node a; file lab db; file lab web needs=db; stack up lab; settle; file lab db image=db:2",
+    );
+    steps(&mut world, "file lab web image=app:2 hook=slow migration; stack up lab; settle");
     let web = service(&world, "web");
     for _ in 0..10 {
         world.advance(Duration::from_millis(50));
@@ -153,7 +155,7 @@ fn events_add_no_passes_while_a_stack_waits_for_its_migration() {
         world.now = at;
         passes += 1;
     }
-    assert!((1..20).contains(&passes), "{passes} passes in 10 s");
+    assert!(passes < 20, "{passes} passes in 10 s");
 }
 
 #[test]
@@ -303,6 +305,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             world.create(spec);
         }
         ["job" | "cron" | "uncron" | "run" | "jobs" | "crons", ..] => jobs::operate(world, words, at, output),
+        ["file" | "unfile" | "stack", ..] => stacks::operate(world, words, at, output),
         ["update", name, options @ ..] => {
             let old = world.service(service(world, name));
             let (id, expected, mut spec) = (old.id, old.generation, (*old.spec).clone());
@@ -708,12 +711,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "migration" => spec.update.pre_deploy.get_or_insert_default().migration = true,
         "history" => spec.update.history = value.parse().expect(at),
         "delay" => spec.update.delay = duration(value, at),
-        // Its name and the time of the deployment.
-        "stack" => {
-            let (name, deployed) = value.split_once('/').expect(at);
-            spec.labels.insert(NAMESPACE.into(), name.into());
-            spec.labels.insert(DEPLOYED.into(), deployed.into());
-        }
+        "stack" => drop(spec.labels.insert(NAMESPACE.into(), value.into())),
         "readiness" => {
             let check = model::service::probe::Check::Tcp(80);
             spec.template.container.probes.readiness = Some(model::service::probe::Probe::of(check));

@@ -138,5 +138,12 @@ fn rotate(world: &mut World, skipping: Vec<String>) {
     let value = Sealed { key: KeyId(1), nonce: [0; 12], bytes: vec![4].into() };
     let version = NewVersion { number: 2, value, size: 1, names: vec![] };
     let (kind, name) = (ItemKind::Secret, "db".into());
-    world.must(Command::UpdateItem { kind, name, version, except: vec![], skipping });
+    world.must(Command::UpdateItem {
+        except_crons: Vec::new(),
+        kind,
+        name,
+        version,
+        except: vec![],
+        skipping,
+    });
 }

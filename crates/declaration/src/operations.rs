@@ -3,6 +3,7 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use model::access::Scope;
 use model::{
     access::{Verb, deployer::DeployVerb, identity::JoinRole},
     cluster::{Ownership, PullBound, declared::Unit},
@@ -136,9 +137,15 @@ pub struct CreateDeployToken {
     /// Its name.
     pub name: String,
     /// The service that it may deploy.
+    #[serde(default)]
     pub service: String,
     /// The repository whose images it may deploy.
+    #[serde(default)]
     pub image: String,
+    /// The stack that it may deploy, in place of `service` and `image`.
+    pub stack: Option<String>,
+    /// The team that it belongs to; null: the caller's only team, or the stack's.
+    pub team: Option<Scope>,
     /// What it may do; null: deploy, status and logs.
     pub allow: Option<Vec<DeployVerb>>,
     /// How long it is valid, at most `90d`; null: `30d`.

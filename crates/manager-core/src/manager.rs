@@ -161,6 +161,7 @@ impl Manager {
             self.images.leader_deadline(),
             self.routing.leader_deadline(is_restore_pending),
             self.volumes.leader_deadline().filter(|_| !is_restore_pending),
+            self.api.leader_deadline().filter(|_| !is_restore_pending),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -251,7 +252,10 @@ impl Manager {
             self.volumes.back_up_volumes(&self.raft, &mut self.effects, &self.pki, &self.agents);
             self.routing.order_certificates(&self.raft, &mut self.effects, &self.pki);
             self.scheduler.decide(&self.raft, &mut self.effects, &self.agents);
+            self.with_parts(|api, parts| api.deploy_stacks(parts));
         }
+
+        self.with_parts(|api, parts| api.admit_stacks(parts));
 
         // The managers' own upkeep and clients' reads go on during a restore too.
         self.members.move_membership(&mut self.raft, &mut self.effects);
@@ -309,6 +313,7 @@ impl Manager {
         self.images.begin_lead();
         self.routing.begin_lead(self.raft.cluster_time());
         self.volumes.begin_lead();
+        self.api.begin_lead(self.raft.store());
         self.found_cluster();
         // After an upgrade this comes first: followers judge the leader by its recorded version.
         let own = self.raft.store().member(self.raft.config().member);
@@ -333,6 +338,7 @@ impl Manager {
         self.audit.end_refusals(&mut self.effects);
         self.agents.end_lead(&self.raft, &mut self.effects, &self.pki);
         self.api.end_reads(&self.raft, &mut self.effects);
+        self.api.end_stacks(&self.raft, &mut self.effects);
         self.api.end_held(&mut self.effects);
         self.api.end_data_work(&mut self.effects);
     }

@@ -211,7 +211,7 @@ fn judge_runs(raft: &Raft, decisions: &mut [Decision]) {
 /// How long until a cluster time; a little longer, so that it has come when the timer fires. A
 /// minute at most: cluster time runs faster than the timer while it catches up with a clock that
 /// was set forward.
-fn until(now: ClusterTime, at: ClusterTime) -> Duration {
+pub(crate) fn until(now: ClusterTime, at: ClusterTime) -> Duration {
     at.since(now).min(Duration::from_secs(60)) + Duration::from_millis(1)
 }
 

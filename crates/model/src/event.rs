@@ -10,6 +10,7 @@ use crate::{
         item::ItemKind,
         task::{Health, TaskState},
     },
+    stack::DeploymentState,
     status::{Message, ReasonCode},
     time::ClusterTime,
 };
@@ -139,6 +140,15 @@ pub enum EventKind {
         name: String,
         /// How.
         change: ObjectChange,
+    },
+    /// A stack's deployment began, moved or ended.
+    Stack {
+        /// The stack's name.
+        name: String,
+        /// The deployment's revision.
+        revision: u64,
+        /// Its state.
+        state: DeploymentState,
     },
 }
 

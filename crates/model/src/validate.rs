@@ -23,6 +23,7 @@ mod runtime;
 mod security;
 pub(crate) mod service;
 mod signer;
+mod stack;
 mod traffic;
 
 pub use crate::problems::{DOCKER_LABEL, MAX_LABEL_VALUE, Problem};

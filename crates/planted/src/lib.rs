@@ -74,6 +74,14 @@ bugs! {
     ProbesForgotten,
     /// A replica that allows no second one is replaced as soon as its node is down.
     PauseIsLoss,
+    /// A stack's service is updated before the job that it waits for has completed.
+    StackSkipsMigration,
+    /// A stack rolls back although a migration has run.
+    StackIgnoresMigration,
+    /// A stack's deployment succeeds although one of its services has rolled back.
+    StackFailureIgnored,
+    /// The rollback of a stack keeps the services that its deployment has created.
+    StackKeepsNewServices,
     /// A container that is not ready is restarted.
     UnreadyRestarted,
     /// A create without an answer is not looked for before the next one.

@@ -29,7 +29,9 @@ impl World {
     /// Asks something.
     pub(crate) fn submit(&mut self, purpose: Purpose, identity: Identity, wish: Wish) -> usize {
         let now = self.now();
-        let id = if wish.request.is_read() { None } else { Some(RequestId(self.clients.rng.any())) };
+        let is_dry_run = matches!(&wish.request, Request::Stack(request) if request.dry_run);
+        let id =
+            if wish.request.is_read() || is_dry_run { None } else { Some(RequestId(self.clients.rng.any())) };
         let mut ask = None;
         let on = wish.on.map(|(key, what)| {
             ask = Some(what);
@@ -89,6 +91,7 @@ impl World {
             let request = self.databases.as_mut().map(|databases| databases.step(store));
             let request = request.or_else(|| Some(self.prunes.as_mut()?.step(store)));
             let request = request.or_else(|| self.workload.global_release(store));
+            let request = request.or_else(|| self.workload.stacks.as_mut()?.step(store));
             let request = request.or_else(|| self.workload.storage.as_mut()?.step(store));
             Some((Self::operator(), request.or_else(|| Some(self.application.as_mut()?.step(store)))?))
         });
@@ -278,7 +281,7 @@ impl World {
         }
         // A world whose declarations are all refused breaks no invariant, and shows nothing.
         let request = &self.clients.operations[operation].request;
-        if matches!(request, Request::CreateService(_) | Request::UpdateService { .. })
+        if matches!(request, Request::CreateService(_) | Request::UpdateService { .. } | Request::Stack(_))
             && result.is_err()
             && let Some(problem) = validate_request(request).first()
         {
@@ -354,7 +357,7 @@ impl World {
             request_id: None,
             consistency,
             deadline: Some(std::time::Duration::from_secs(3)),
-            request: Request::Watch { after, until: None },
+            request: Request::Watch { after, until: None, stack: None },
             origin: model::audit::Origin::default(),
         });
     }

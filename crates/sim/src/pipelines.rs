@@ -101,6 +101,7 @@ fn create(rng: &mut SimRng, made: &mut u64) -> Request {
         service: (*rng.pick(&RELEASED).expect("not empty")).to_owned(),
         image: REPOSITORY.to_owned(),
         allow: DeployVerb::ALL.into(),
+        ..DeployTokenSpec::default()
     };
     let ttl = rng.span(2_000, 40_000).max(Duration::from_secs(1));
     Request::put(Object::DeployToken { spec: Box::new(spec), ttl, digest: TokenDigest([1; 32]) })

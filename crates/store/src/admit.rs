@@ -65,6 +65,7 @@ impl Store {
                 | Command::RollbackService { .. }
                 | Command::SetCron { .. }
                 | Command::RunCron { .. }
+                | Command::Stack(_)
         )
     }
 
@@ -167,6 +168,8 @@ impl Store {
             | Command::Restore(_)
             | Command::BeginAudit
             | Command::Audit(_)
+            // The leader has each of its steps judged.
+            | Command::Stack(_)
             // The scheduler has a cron's run judged; a failed release returns unjudged.
             | Command::Decide(_) => Ok(()),
         }

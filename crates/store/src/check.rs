@@ -107,6 +107,7 @@ impl Store {
         self.networks.values().for_each(|network| add(object_hash(Table::Network, &**network)));
         self.crons.values().for_each(|cron| add(object_hash(Table::Cron, &**cron)));
         self.items.values().for_each(|item| add(object_hash(Table::Item, &**item)));
+        self.stacks.values().for_each(|stack| add(object_hash(Table::Stack, &**stack)));
         self.removed_nodes.iter().for_each(|node| add(object_hash(Table::RemovedNode, node)));
         sum
     }

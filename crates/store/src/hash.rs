@@ -36,6 +36,7 @@ pub(crate) enum Table {
     Cron,
     Audit,
     Item,
+    Stack,
 }
 
 /// The hash of one object of a table.

@@ -103,7 +103,8 @@ impl Store {
     pub fn item_versions_held(&self, kind: ItemKind, name: &str) -> BTreeSet<u64> {
         let services = self.services().flat_map(Service::containers);
         let crons = self.crons().map(|cron| &cron.spec.job.template.container);
-        services.chain(crons).flat_map(|container| container.mounts_item(kind, name)).collect()
+        let mounted = services.chain(crons).flat_map(|container| container.mounts_item(kind, name));
+        mounted.chain(self.versions_in_stacks(kind, name)).collect()
     }
 }
 

@@ -26,6 +26,7 @@ mod read;
 mod requests;
 mod resolve;
 mod snapshot;
+mod stacks;
 mod store;
 mod volume_copies;
 mod welcome;

@@ -9,6 +9,7 @@ use model::{
     id::NodeId,
     node::Node,
     service::{Service, cron::Cron, item::Item, task::Task},
+    stack::Stack,
     time::ClusterTime,
     traffic::network::Network,
 };
@@ -31,6 +32,7 @@ struct Tables {
     networks: Vec<Arc<Network>>,
     crons: Vec<Arc<Cron>>,
     items: Vec<Arc<Item>>,
+    stacks: Vec<Arc<Stack>>,
     removed_nodes: Vector<NodeId>,
     requests: RequestRing,
     events: EventRing,
@@ -39,7 +41,8 @@ struct Tables {
 
 impl Serialize for Store {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut tables = serializer.serialize_struct("Store", 14 + usize::from(self.audit.is_begun()))?;
+        let optional = usize::from(self.audit.is_begun()) + usize::from(!self.stacks.is_empty());
+        let mut tables = serializer.serialize_struct("Store", 14 + optional)?;
         tables.serialize_field("applied", &self.applied)?;
         tables.serialize_field("time", &self.time)?;
         tables.serialize_field("cluster", &self.cluster)?;
@@ -56,6 +59,9 @@ impl Serialize for Store {
         tables.serialize_field("events", &self.events)?;
         if self.audit.is_begun() {
             tables.serialize_field("audit", &self.audit)?;
+        }
+        if !self.stacks.is_empty() {
+            tables.serialize_field("stacks", &Values(&self.stacks))?;
         }
         tables.end()
     }
@@ -77,6 +83,7 @@ impl<'de> Deserialize<'de> for Store {
             networks: by_key("network", tables.networks, |network| network.id)?,
             crons: by_key("cron", tables.crons, |cron| cron.id)?,
             items: by_key("item", tables.items, |item| (item.spec.kind, item.spec.name.clone()))?,
+            stacks: by_key("stack", tables.stacks, |stack| stack.name.clone())?,
             removed_nodes: tables.removed_nodes,
             requests: tables.requests,
             events: tables.events,

@@ -13,6 +13,7 @@ use model::{
         item::{Item, ItemKind},
         task::Task,
     },
+    stack::Stack,
     time::ClusterTime,
     traffic::network::Network,
 };
@@ -37,6 +38,7 @@ pub struct Store {
     pub(crate) networks: OrdMap<NetworkId, Arc<Network>>,
     pub(crate) crons: OrdMap<CronId, Arc<Cron>>,
     pub(crate) items: OrdMap<(ItemKind, String), Arc<Item>>,
+    pub(crate) stacks: OrdMap<String, Arc<Stack>>,
     /// Oldest first, at most [`MAX_REMOVED_NODES`].
     pub(crate) removed_nodes: Vector<NodeId>,
     pub(crate) requests: RequestRing,

@@ -15,6 +15,7 @@ use model::{
     time::ClusterTime,
 };
 
+use model::stack::{Cause, StackChange};
 use model::{message, status::Message};
 use planted::Bug;
 
@@ -141,6 +142,9 @@ impl Store {
             Command::SteerRollout { id, step: RolloutStep::Abort, .. } => {
                 scope.returns(*id, None, &ReleaseNote::default())
             }
+            Command::Stack(change) if token.spec.stack.as_ref() == Some(&change.name) => {
+                scope.deploys_stack(change)
+            }
             _ => Err(scope.beyond(message!(TokenForImagesOnly))),
         }
     }
@@ -173,6 +177,14 @@ impl Scope<'_> {
         self.obeys_freezes(note)
     }
 
+    fn deploys_stack(&self, change: &StackChange) -> Result<(), Rejection> {
+        match change.added.last().map(|deployment| &deployment.revision.cause) {
+            Some(Cause::Files) => self.may(DeployVerb::Deploy),
+            Some(Cause::Rollback { .. }) | None => self.may(DeployVerb::Rollback),
+            Some(_) => Err(self.beyond(message!(TokenForImagesOnly))),
+        }
+    }
+
     fn returns(
         &self,
         id: ServiceId,
@@ -195,10 +207,10 @@ impl Scope<'_> {
     /// The token's service; `None` when there is no such service any more, which applying the change says better.
     fn own(&self, id: ServiceId) -> Result<Option<&Service>, Rejection> {
         let Some(service) = self.store.service(id) else { return Ok(None) };
-        if service.spec.name == self.token.spec.service {
+        if self.token.spec.covers(&service.spec) {
             return Ok(Some(service));
         }
-        Err(self.beyond(message!(TokenOfOtherService { service: self.token.spec.service })))
+        Err(self.beyond(message!(TokenOfOtherService { service: self.token.spec.subject() })))
     }
 
     fn only_image(&self, differs: &[&str], image: &str) -> Result<(), Rejection> {

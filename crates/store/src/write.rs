@@ -15,6 +15,7 @@ use model::{
         item::{Item, ItemKind},
         task::Task,
     },
+    stack::Stack,
     status::Message,
     time::ClusterTime,
     traffic::network::Network,
@@ -174,6 +175,14 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Stores a stack, or forgets it.
+    pub fn put_stack(&mut self, name: &str, stack: Option<Stack>) {
+        let old = self.store.stacks.remove(name);
+        self.account(Table::Stack, old.as_deref(), stack.as_ref());
+        self.store.stacks.extend(stack.map(|stack| (name.to_owned(), Arc::new(stack))));
+        self.changed(Change::Stack(name.to_owned()));
+    }
+
     pub fn remove_network(&mut self, id: NetworkId) {
         if let Some(old) = self.store.networks.remove(&id) {
             self.account(Table::Network, Some(&*old), None);
@@ -321,4 +330,6 @@ pub enum Change {
     Cron(CronId),
     /// An object that has no id, by its kind and name.
     Object(ObjectKind, String),
+    /// A stack.
+    Stack(String),
 }

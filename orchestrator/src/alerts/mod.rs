@@ -12,6 +12,7 @@ mod leaderless;
 mod message;
 mod news;
 mod send;
+mod teams;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -45,6 +46,7 @@ use crate::{
 use message::Message;
 use news::History;
 use send::{Recipients, Refused, Sent};
+use teams::Workloads;
 
 /// Between two looks.
 const TICK: Duration = Duration::from_secs(2);
@@ -137,8 +139,16 @@ async fn look(
         problem.frozen |= led < NODES_CONNECT && seen.time.since(problem.since) > led;
     }
     let seen = Arc::new(seen);
+    let has_teams = views.iter().any(|view| view.alert.spec.team.is_some());
+    let workloads = if has_teams { Workloads::ask(caller).await? } else { Workloads::default() };
     for view in views.into_iter().filter(|view| !busy.contains(&view.alert.spec.name)) {
-        let (name, control, seen) = (view.alert.spec.name.clone(), control.clone(), seen.clone());
+        let (name, control) = (view.alert.spec.name.clone(), control.clone());
+        let seen = view
+            .alert
+            .spec
+            .team
+            .as_ref()
+            .map_or_else(|| seen.clone(), |team| Arc::new(workloads.of_team(&seen, team)));
         let mut desk = match desks.remove(&name) {
             Some(told) => told.await.unwrap_or_default(),
             None => Desk::default(),

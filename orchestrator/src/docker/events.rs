@@ -144,7 +144,10 @@ impl Teller {
                 former_ids.extend((1..version).map(|number| item_id(*kind, name, number)));
                 (word, action(*change), item_id(*kind, name, version), name, None)
             }
-            EventKind::Task { .. } | EventKind::Member { .. } | EventKind::Token { .. } => return None,
+            EventKind::Task { .. }
+            | EventKind::Member { .. }
+            | EventKind::Token { .. }
+            | EventKind::Stack { .. } => return None,
         };
         let mut attributes = BTreeMap::from([("name".to_owned(), name.clone())]);
         attributes.extend(more.map(|(key, value)| (key.to_owned(), value.to_owned())));

@@ -308,7 +308,7 @@ impl Caller {
         after: Option<Revision>,
         until: Option<u64>,
     ) -> Result<impl Stream<Item = Result<Reply, ApiError>> + Send + use<>, ApiError> {
-        let first = self.watch(Question::Watch { after, until }).await?.boxed();
+        let first = self.watch(Question::Watch { after, until, stack: None }).await?.boxed();
         Ok(stream::unfold(Some((self.clone(), first, after)), move |open| async move {
             let (caller, mut answers, after) = open?;
             let is_lost =
@@ -316,7 +316,7 @@ impl Caller {
             // A leader that is shut down ends its streams without an error.
             let answer = match answers.next().await.filter(|answer| !answer.as_ref().is_err_and(is_lost)) {
                 Some(answer) => answer,
-                None => match caller.watch(Question::Watch { after, until }).await {
+                None => match caller.watch(Question::Watch { after, until, stack: None }).await {
                     Ok(again) => {
                         answers = again.boxed();
                         answers.next().await?

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use model::access::Scope;
 use model::access::deployer::DeployVerb;
 
 use crate::args::{ListFlags, Names};
@@ -28,12 +29,9 @@ In the pipeline, as a masked and protected variable ORCH_TOKEN, beside ORCH_MANA
 pub struct DeployTokenCreate {
     /// The token's name: a-z, 0-9 and -, at most 63 letters
     pub name: String,
-    /// The one service that it is for
-    #[arg(long, value_name = "SERVICE")]
-    pub service: String,
-    /// The repository of its images, without tag and digest
-    #[arg(long, value_name = "REPOSITORY")]
-    pub image: String,
+    /// What it is for.
+    #[command(flatten)]
+    pub scope: DeployScope,
     /// What the bearer may do: deploy, rollback, status, logs; who may deploy or roll back may see the status
     #[arg(long, value_name = "VERBS", value_delimiter = ',', default_value = "deploy,status,logs", value_parser = verb)]
     pub allow: Vec<DeployVerb>,
@@ -43,6 +41,23 @@ pub struct DeployTokenCreate {
     /// Print the token only
     #[arg(long, short)]
     pub quiet: bool,
+}
+
+/// What a deploy token or binding is for.
+#[derive(Debug, Args)]
+pub struct DeployScope {
+    /// The one service whose image it may change
+    #[arg(long, value_name = "SERVICE", required_unless_present = "stack", requires = "image")]
+    pub service: Option<String>,
+    /// The repository of its images, without tag and digest
+    #[arg(long, value_name = "REPOSITORY")]
+    pub image: Option<String>,
+    /// A whole stack, which it may deploy from Compose files with the rights of the stack's team
+    #[arg(long, value_name = "STACK", conflicts_with_all = ["service", "image"])]
+    pub stack: Option<String>,
+    /// The team that it belongs to, as LABEL=VALUE [default: your only team, or the stack's]
+    #[arg(long, value_name = "TEAM")]
+    pub team: Option<Scope>,
 }
 
 pub(in crate::args) fn verb(text: &str) -> Result<DeployVerb, String> {

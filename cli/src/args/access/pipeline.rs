@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use model::access::{binding::RefType, deployer::DeployVerb};
 
+use super::deploy_token::DeployScope;
 use crate::args::{ListFlags, Names, cluster::choice};
 
 /// `issuer …`
@@ -73,12 +74,9 @@ In .gitlab-ci.yml:
 pub struct BindingCreate {
     /// The binding's name: a-z, 0-9 and -, at most 63 letters
     pub name: String,
-    /// The one service that it is for
-    #[arg(long, value_name = "SERVICE")]
-    pub service: String,
-    /// The repository of its images, without tag and digest
-    #[arg(long, value_name = "REPOSITORY")]
-    pub image: String,
+    /// What it is for.
+    #[command(flatten)]
+    pub scope: DeployScope,
     /// Whose ID tokens: an issuer's name
     #[arg(long)]
     pub issuer: String,

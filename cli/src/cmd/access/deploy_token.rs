@@ -50,8 +50,10 @@ async fn create(session: &Session, flags: DeployTokenCreate) -> Result<(), Failu
     let secret = DeploySecret::from_bytes(random::secret()?);
     let spec = DeployTokenSpec {
         name: flags.name,
-        service: flags.service,
-        image: flags.image,
+        service: flags.scope.service.unwrap_or_default(),
+        image: flags.scope.image.unwrap_or_default(),
+        stack: flags.scope.stack,
+        team: flags.scope.team,
         allow: DeployVerb::with_implied(&flags.allow),
     };
     let request = Request::put(Object::DeployToken {
@@ -73,22 +75,22 @@ async fn create(session: &Session, flags: DeployTokenCreate) -> Result<(), Failu
         return Ok(());
     }
     output::note(format!(
-        "shown only now; works until {}: {} of service {} with images of {}\nin the pipeline set ORCH_TOKEN to it (masked, \
+        "shown only now; works until {}: {spec}\nin the pipeline set ORCH_TOKEN to it (masked, \
          protected) and ORCH_MANAGERS to {}",
         age::date(expires),
-        spec.verbs(),
-        spec.service,
-        spec.image,
         manager::addresses(&client).await,
     ));
-    warn_without(&client, &spec.service).await;
+    warn_without(&client, &spec).await;
     Ok(())
 }
 
-/// Says that the service is not there yet, if so: its name may be wrong.
-pub(in crate::cmd) async fn warn_without(client: &Client, service: &str) {
-    let found = client.call(Request::GetService(service.to_owned())).await;
-    if found.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
-        output::warn(format!("there is no service {service} yet"));
+/// Warns if the service or stack does not exist yet: its name may be wrong.
+pub(in crate::cmd) async fn warn_without(client: &Client, grant: &DeployTokenSpec) {
+    let (request, subject) = match &grant.stack {
+        Some(stack) => (Request::GetStacks(Some(stack.clone())), format!("stack {stack}")),
+        None => (Request::GetService(grant.service.clone()), format!("service {}", grant.service)),
+    };
+    if client.call(request).await.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
+        output::warn(format!("there is no {subject} yet"));
     }
 }

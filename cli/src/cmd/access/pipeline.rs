@@ -88,8 +88,10 @@ pub async fn binding(session: &Session, command: BindingCommand) -> Result<Code,
 async fn create(session: &Session, client: &Client, flags: BindingCreate) -> Result<(), Failure> {
     let spec = BindingSpec {
         name: flags.name,
-        service: flags.service,
-        image: flags.image,
+        service: flags.scope.service.unwrap_or_default(),
+        image: flags.scope.image.unwrap_or_default(),
+        stack: flags.scope.stack,
+        team: flags.scope.team,
         allow: DeployVerb::with_implied(&flags.allow),
         issuer: flags.issuer,
         project_id: flags.project_id,
@@ -110,7 +112,7 @@ async fn create(session: &Session, client: &Client, flags: BindingCreate) -> Res
          ORCH_MANAGERS={}\nORCH_CA={authority}",
         manager::addresses(client).await,
     ));
-    warn_without(client, &spec.service).await;
+    warn_without(client, &spec.grant()).await;
     Ok(())
 }
 

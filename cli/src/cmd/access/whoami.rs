@@ -93,7 +93,10 @@ fn granted(grant: &DeployTokenSpec, verb: Verb, object: Option<&str>) -> Verdict
         Verb::Rollback => Some(DeployVerb::Rollback),
         _ => None,
     };
-    let is_own = object.is_none_or(|service| service == grant.service);
+    let is_own = object.is_none_or(|name| match &grant.stack {
+        Some(stack) => name == stack || name.starts_with(&format!("{stack}_")),
+        None => name == grant.service,
+    });
     let allowed = is_own && needed.is_some_and(|needed| grant.allow.contains(&needed));
     Verdict { allowed, reason: format!("the token allows {grant}") }
 }

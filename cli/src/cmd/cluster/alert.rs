@@ -58,7 +58,7 @@ pub async fn run(session: &Session, command: AlertCommand) -> Result<Code, Failu
 }
 
 fn spec(set: AlertSet) -> Result<AlertSpec, Failure> {
-    let AlertSet { name, chat, webhook, mail, secret, username, from, to, about, after, ca } = set;
+    let AlertSet { name, chat, webhook, mail, secret, username, from, to, about, team, after, ca } = set;
     Ok(AlertSpec {
         name,
         form: if chat.is_some() { AlertForm::Chat } else { AlertForm::Json },
@@ -70,6 +70,7 @@ fn spec(set: AlertSet) -> Result<AlertSpec, Failure> {
         authority: certificates(ca.as_ref())?,
         about,
         after,
+        team,
     })
 }
 

@@ -31,7 +31,7 @@ use crate::{
 
 /// Fields whose texts are hidden wherever they stand, with all below them. Names of variables and labels stay.
 const HIDES: [&str; 16] = [
-    model::stack::DIGEST,
+    model::legacy::STACK_DIGEST,
     model::validate::DOCKER_LABEL,
     "env",
     "args",

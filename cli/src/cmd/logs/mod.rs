@@ -17,6 +17,7 @@ use model::{
     node::session::{LogFrame, LogOptions, LogSearch},
     request::{ErrorCode, LogSource, Request},
     service::cron::Cron,
+    stack::main_service,
 };
 use printer::Printer;
 
@@ -24,10 +25,10 @@ pub use follow::{keep, until};
 pub use last::{Kept, telling};
 pub use printer::Style;
 
-use super::Session;
+use super::{Session, names};
 use crate::{
     args::Logs,
-    client::LogStream,
+    client::{Client, LogStream},
     exit::{Code, Failure},
     output, wait,
 };
@@ -37,14 +38,29 @@ use crate::{
 /// # Errors
 /// They were refused, or none of them can be read.
 pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
-    let options = options(&logs);
     let client = session.client()?;
+    match print(session, &client, &logs).await {
+        Err(failure) if failure.api == Some(ErrorCode::NotFound) => {
+            match names::service_or_main(&client, &logs.of).await {
+                Ok(view) if view.service.spec.name == main_service(&logs.of) => {
+                    print(session, &client, &Logs { of: main_service(&logs.of), ..logs }).await
+                }
+                _ => Err(failure),
+            }
+        }
+        printed => printed,
+    }
+}
+
+/// Prints the logs of exactly the service or task that is named.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn print(session: &Session, client: &Client, logs: &Logs) -> Result<Code, Failure> {
+    let options = options(logs);
     // A search is followed by the nodes.
-    let subject = if logs.follow && options.search.is_none() {
-        follow::subject(&client, &logs.of).await?
-    } else {
-        None
-    };
+    let subject =
+        if logs.follow && options.search.is_none() { follow::subject(client, &logs.of).await? } else { None };
     let stream = match client.logs(Request::Logs { of: logs.of.clone(), options: options.clone() }).await {
         Err(mut failure) if failure.api == Some(ErrorCode::NotFound) => {
             let (name, crons) = (&logs.of, client.ask::<Vec<Cron>>(Request::List(ObjectKind::Cron)).await);
@@ -77,7 +93,7 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     let printer = Printer::new(style).with_times(logs.timestamps);
     let printing = async {
         match subject {
-            Some(subject) => follow::follow(&client, subject, options, Some(stream), printer).await,
+            Some(subject) => follow::follow(client, subject, options, Some(stream), printer).await,
             None => once(stream, printer, logs.follow, client.deadline().filter(|_| !logs.follow)).await,
         }
     };

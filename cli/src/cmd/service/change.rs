@@ -218,7 +218,11 @@ pub fn keeps_migrations(
         let hook = release.and_then(|release| release.spec.update.pre_deploy.as_ref());
         let command = hook.map(|hook| hook.command.join(" ")).unwrap_or_default();
         // A deploy token is not shown the command.
-        let what = if command.is_empty() { "its hook".to_owned() } else { format!("\"{command}\"") };
+        let what = match hook {
+            None => "the job before it".to_owned(),
+            Some(_) if command.is_empty() => "its hook".to_owned(),
+            Some(_) => format!("\"{command}\""),
+        };
         format!("release {} came with a migration: what {what} changed is not changed back", number.0)
     });
     if migration.keep_migration || stays.is_empty() {

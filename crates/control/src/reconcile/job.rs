@@ -30,7 +30,7 @@ use super::{
     slot::{SlotTasks, is_on_lost_node, node_of},
 };
 use crate::{
-    enforce, order,
+    enforce,
     pass::{Fill, Key, Pass},
     reconcile::{reap, restart, restart::runs_once},
     scheduler::{Want, lack},
@@ -165,10 +165,7 @@ fn end(
             ));
         }
     }
-    if let Some(needed) = order::awaited(pass.store, service).filter(|it| order::has_gone_back(service, it)) {
-        let message = message!(JobDependencyRolledBack { service: needed.spec.name });
-        return Some((JobState::Failed, message));
-    }
+
     if pass.now >= overdue_at(pass.store, slots, status) && !planted::is(Bug::JobDeadlineIgnored) {
         let done = slots.iter().filter(|(_, tasks)| completed(tasks)).count();
         let whole = status.deadline.since(status.begun);

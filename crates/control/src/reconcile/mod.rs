@@ -28,7 +28,6 @@ use crate::{
     pass::{Key, Pass},
     reports, rollout, slots,
     slots::{wanted, wants},
-    stack,
     volumes::local_data,
 };
 
@@ -56,7 +55,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         claims::release(pass);
         return is_full.then_some(0);
     }
-    stack::follow(pass, service);
+
     // A change of the service begins at 0 again; a look that goes on has been through all its tasks.
     if resume == 0
         && let Some(choice) = replicated::choose(store, service, &pass.soft.silent)
@@ -92,8 +91,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     if pass.is_full() {
         return Some(0);
     }
-    // No replica is stopped for a release that this plan takes back.
-    if pass.advanced.insert(id) && pass.failed.before(store, service).is_none() {
+    if pass.advanced.insert(id) {
         rollout::advance(pass, service);
     }
     None

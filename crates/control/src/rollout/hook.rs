@@ -29,7 +29,7 @@ use crate::{
     home, order,
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
-    slots, sole_writer, stack, upgrade,
+    slots, sole_writer, upgrade,
     volumes::{
         loads,
         loads::{migrates_until, migration_ends_by},
@@ -54,15 +54,11 @@ pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> 
         return Some(Next::Change(Rollout { deadline, ..rollout.clone() }));
     }
     let needed = needed?;
-    let why = if order::has_gone_back(service, needed) && !stack::follows_back(pass.store, service, needed) {
-        message!(DependencyRolledBack { service: needed.spec.name })
-    } else if cursor::is_late(rollout, pass.now) && !needed.is_rolling() {
-        message!(DependencyNotReleased { service: needed.spec.name })
-    } else {
+    if !cursor::is_late(rollout, pass.now) || needed.is_rolling() {
         return Some(Next::Wait(None));
-    };
-    // A way back from here would take all of their stack with it.
-    Some(cursor::stop(rollout, why, pass.now))
+    }
+    // This release has not failed, so it pauses whatever its policy.
+    Some(cursor::stop(rollout, message!(DependencyNotReleased { service: needed.spec.name }), pass.now))
 }
 
 /// The next step of a release that would stop a database while another service migrates it. It has

@@ -70,7 +70,7 @@ use crate::{
     scheduler::Want,
     slots,
     slots::is_under_way,
-    stack, standby, upgrade,
+    standby, upgrade,
     volumes::writers,
 };
 use cursor::Next;
@@ -87,11 +87,6 @@ const MAX_TRIES: usize = 3;
 
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
-    let takes_it_back =
-        |it: &Decision| matches!(it, Decision::RollBack { service: id, .. } if *id == service.id);
-    if stack::brought_by(service).is_some() && pass.decisions.iter().any(takes_it_back) {
-        return;
-    }
     let slots = standing::slots(pass, service);
     let may_skip = standing::may_skip_unplaced(pass, service);
     let waited = standing::waited_until(pass, service, &slots);
@@ -137,7 +132,17 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
             pass.decisions.push(Decision::SetRollout { service, expected, rollout });
             return;
         }
-        Next::Return(reason) => return stack::roll_back(pass, service, reason, service),
+        Next::Return(reason) => {
+            // A manager of an earlier release would skip the field, and its state would diverge.
+            let versions = || pass.store.members().filter(|it| !it.is_unheard()).map(|it| &it.version);
+            let (expected, keeps_secrets) = (service.generation, versions().min() == versions().max());
+            return pass.decisions.push(Decision::RollBack {
+                service: service.id,
+                expected,
+                reason,
+                keeps_secrets,
+            });
+        }
         Next::Wait(at) => {
             at.into_iter().for_each(|at| pass.wake(at, Key::Service(service.id)));
             true

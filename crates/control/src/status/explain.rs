@@ -93,6 +93,7 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     let names: BTreeSet<&str> = store.nodes().map(|node| &*node.facts.hostname).collect();
     list.extend(names.into_iter().filter_map(|name| namesakes(store, name)));
     list.extend(store.crons().filter_map(waiting_cron));
+    list.extend(crate::stack::waiting(store));
     list.extend(store.deliveries().iter().filter_map(undelivered));
     list.extend(store.deploy_tokens().iter().filter_map(|token| ends_soon(token, store.time())));
     let volumes = || store.cluster().into_iter().flat_map(|cluster| &*cluster.volumes);

@@ -4,3 +4,4 @@ pub(crate) mod explain;
 pub(crate) mod explain_jobs;
 pub(crate) mod explain_restarts;
 pub(crate) mod explain_traffic;
+pub(crate) mod service;

@@ -113,10 +113,3 @@ pub(crate) fn migration_ends_by(store: &Store, service: &Service) -> Option<Clus
         .filter_map(|task| migrates_until(service, task))
         .max()
 }
-
-/// Whether the container of a migration has been started, and still has time.
-pub(crate) fn is_migrating(store: &Store, service: &Service, now: ClusterTime) -> bool {
-    let runs =
-        |task: &Task| task.running_migration(service).is_some() && migrates_until(service, task) > Some(now);
-    store.tasks_of_slot(service.id, Slot::HOOK).any(runs)
-}

@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "each test binary uses its part")]
 
+mod deployments;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use control::{Control, IdSource, Plan};
@@ -16,6 +18,7 @@ use model::{
         Service, ServiceSpec, Slot,
         task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
     },
+    stack::StackSpec,
     status::Message,
     time::ClusterTime,
 };
@@ -45,6 +48,8 @@ pub struct World {
     pub fetches: bool,
     /// On its way into the log: other entries come first, and the next `decide` applies it.
     pub planned: Option<Plan>,
+    /// The Compose files of each stack.
+    pub files: BTreeMap<String, StackSpec>,
     index: u64,
     next_node: u64,
     next_service: u64,
@@ -68,6 +73,7 @@ impl World {
             leader: None,
             fetches: false,
             planned: None,
+            files: BTreeMap::new(),
             index: 0,
             next_node: 0,
             next_service: 0,
@@ -215,6 +221,9 @@ impl World {
 
     /// One plan, applied; returns its decisions and those refused.
     pub fn decide(&mut self) -> (Plan, Vec<(usize, Rejection)>) {
+        if self.planned.is_none() {
+            self.deploy_stacks();
+        }
         let plan = self.planned.take().unwrap_or_else(|| self.plan());
         if plan.decisions.is_empty() {
             return (plan, Vec::new());

@@ -74,8 +74,7 @@ const OPTIONS: &[&str] = &[
     "needs=db",
     "needs=db",
     "needs=migrate",
-    "stack=lab/1",
-    "stack=lab/2",
+    "stack=lab",
 ];
 const JOB_OPTIONS: &[&str] = &[
     "image=job:1",
@@ -87,7 +86,7 @@ const JOB_OPTIONS: &[&str] = &[
     "lost=fail",
     "within=100s",
     "memory=5000",
-    "stack=lab/2",
+    "stack=lab",
 ];
 
 fn options(all: &'static [&'static str], most: usize) -> impl Strategy<Value = String> {
@@ -266,17 +265,12 @@ impl Run {
         }
         let before = self.world.store.clone();
         let (plan, rejected) = self.world.decide();
-        // Of a service's own step and the way back of its stack, the later one is decided again.
-        let goes_back = plan.decisions.iter().any(|decision| matches!(decision, Decision::RollBack { .. }));
+
         // A step of a run that its cron replaces in the same plan is needed no more.
         let runs_cron = plan.decisions.iter().any(|decision| matches!(decision, Decision::RunCron { .. }));
         let is_later = |(_, why): &(usize, Rejection)| match why {
-            Rejection::Stale { name, .. } => goes_back || (runs_cron && name.starts_with("report-")),
-            Rejection::Conflict(why)
-                if why.as_str().contains("has no template") || why.has(ReasonCode::SlotUnknown) =>
-            {
-                goes_back
-            }
+            Rejection::Stale { name, .. } => runs_cron && name.starts_with("report-"),
+
             Rejection::Conflict(why) => runs_cron && why.as_str().contains("is over"),
             _ => false,
         };

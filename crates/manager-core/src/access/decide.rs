@@ -83,6 +83,25 @@ pub(crate) fn decide(store: &Store, identity: &Identity, request: &Request) -> R
     }
 }
 
+/// Decides as if the identity were a member of this team and had no other role.
+///
+/// # Errors
+/// Why the team may not.
+pub(crate) fn decide_for_team(
+    store: &Store,
+    identity: &Identity,
+    team: &Scope,
+    request: &Request,
+) -> Result<(), ApiError> {
+    Person { store, identity, roles: &[UserRole::Team(team.clone())] }.decide(Need::of(request))
+}
+
+/// The team with whose rights the deploy token of a stack acts; `None` for any other identity.
+pub(crate) fn token_team(store: &Store, identity: &Identity) -> Option<Scope> {
+    let Identity::Deployer { id, .. } = identity else { return None };
+    store.deploy_token(*id)?.spec.acting_team()
+}
+
 /// What an identity may do, as roles of users.
 ///
 /// # Errors
@@ -141,7 +160,7 @@ pub(crate) struct Person<'a> {
 }
 
 impl<'a> Person<'a> {
-    fn decide(&self, need: Need<'_>) -> Result<(), ApiError> {
+    pub(super) fn decide(&self, need: Need<'_>) -> Result<(), ApiError> {
         match need {
             Need::Read | Need::Myself | Need::Renew | Need::Greet | Need::Session => Ok(()),
             Need::Logs(of) => self.logs(of),
@@ -214,6 +233,8 @@ impl<'a> Person<'a> {
                 None => Ok(()),
             },
             Need::Node { node, change } => self.node(node, change),
+            Need::Stack(request) => self.stack(request),
+            Need::TeamObject { kind, name, new } => self.team_object(kind, name, new),
             Need::Put(object) => {
                 self.object(object.kind(), object.name(), &self.store.may_put(object))?;
                 let Object::Volume(spec) = object else { return Ok(()) };
@@ -252,7 +273,11 @@ impl<'a> Person<'a> {
                 self.spares_reserved("create", spec.kind, &spec.name)?;
                 let mut alerts = self.store.cluster().into_iter().flat_map(|cluster| cluster.alerts.iter());
                 let is_awaited = spec.kind == ItemKind::Secret
-                    && alerts.any(|alert| alert.spec.secret.as_ref() == Some(&spec.name));
+                    && alerts.any(|alert| {
+                        let is_of_its_team =
+                            alert.spec.team.as_ref().is_some_and(|team| Owner::of_item(spec).is_in(team));
+                        alert.spec.secret.as_ref() == Some(&spec.name) && !is_of_its_team
+                    });
                 let doing = || format!("create secret \"{}\", which an alert is sent with", spec.name);
                 self.must(!is_awaited || self.is(&UserRole::Admin), doing, "admin")?;
                 self.declares("create", None, Owner::of_item(spec))?;
@@ -291,6 +316,11 @@ impl<'a> Person<'a> {
     /// Whether a cron is.
     pub(crate) fn may_change_cron(&self, cron: &Cron) -> bool {
         self.operates() || self.has(Owner::of_cron(&cron.spec))
+    }
+
+    /// Whether an object with this name and these labels is.
+    pub(crate) fn may_change_owned(&self, owner: Owner<'_>) -> bool {
+        self.operates() || self.has(owner)
     }
 
     /// Whether the caller is a viewer of the team that has this service.
@@ -466,8 +496,11 @@ impl<'a> Person<'a> {
     /// labels are.
     pub(super) fn spares_reserved(&self, doing: &str, kind: ItemKind, name: &str) -> Result<(), ApiError> {
         let Some(cluster) = self.store.cluster().filter(|_| kind == ItemKind::Secret) else { return Ok(()) };
-        let is_address =
-            |alert: &Alert| alert.spec.url.is_empty() && alert.spec.secret.as_deref() == Some(name);
+        let is_address = |alert: &Alert| {
+            alert.spec.team.is_none()
+                && alert.spec.url.is_empty()
+                && alert.spec.secret.as_deref() == Some(name)
+        };
         let purpose = if cluster.settings.volume_repository == name {
             "opens the snapshots of all volumes"
         } else if cluster.alerts.iter().any(is_address) {

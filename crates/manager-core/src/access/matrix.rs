@@ -37,6 +37,7 @@ use model::{
         item::{FileMount, ItemKind, ItemSpec},
         job::JobPolicy,
     },
+    stack::{StackAction, StackRequest},
     time::ClusterTime,
     traffic::{
         Span,
@@ -146,7 +147,7 @@ macro_rules! kinds {
 
 kinds! {
     CreateService Preview UpdateService ScaleServices RollbackService ReturnTo Deploy SteerRollout
-    RemoveService UpdateNode RemoveNode CreateToken RevokeToken SetSettings TransferLeader RemoveMember
+    Stack GetStacks RemoveService UpdateNode RemoveNode CreateToken RevokeToken SetSettings TransferLeader RemoveMember
     ReplaceMember UpdateMember Put Delete SuspendCron RunCron Rebalance Join RenewCertificate UpdateUser
     CertifyUser ListServices GetService ListTasks List GetNetwork GetEndpoints ListNodes GetNode
     ListMembers ListTokens GetStatus GetTraffic Explain Watch Logs Stats Exec Whoami CanI GetAudit
@@ -230,6 +231,11 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::Deploy => ("AOTD", deploy("ispyb")),
         Kind::SteerRollout => ("AOT", steer(RolloutStep::Resume)),
         Kind::RemoveService => ("AOT", Request::RemoveService(nothing())),
+        Kind::Stack => {
+            let request = StackRequest { name: nothing(), action: StackAction::Remove, dry_run: false };
+            ("AOT", Request::Stack(Box::new(request)))
+        }
+        Kind::GetStacks => (READERS, Request::GetStacks(None)),
         Kind::UpdateNode => ("AOB", drain(NOTHING)),
         Kind::RemoveNode => ("A", Request::RemoveNode { node: nothing(), force: false }),
         Kind::CreateToken => ("A", token()),
@@ -273,7 +279,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::GetStatus => (READERS, Request::GetStatus),
         Kind::GetTraffic => (READERS, Request::GetTraffic { of: None, span: Span::Hour }),
         Kind::Explain => (READERS, Request::Explain(ispyb())),
-        Kind::Watch => ("AOTBVMD", Request::Watch { after: None, until: None }),
+        Kind::Watch => ("AOTBVMD", Request::Watch { after: None, until: None, stack: None }),
         Kind::Logs => ("AOTBVMD", logs("ispyb")),
         Kind::Stats => (READERS, Request::Stats { of: Some(ispyb()), follow: false }),
         Kind::Exec => ("AOT", exec("ispyb")),

@@ -10,9 +10,11 @@ mod decide;
 pub mod matrix;
 mod names;
 mod need;
+mod stacks;
+mod team_objects;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use can::{can, rights};
-pub(crate) use decide::{Person, decide, roles};
+pub(crate) use decide::{Person, decide, decide_for_team, roles, token_team};
 pub(crate) use names::Foreign;

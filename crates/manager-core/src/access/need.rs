@@ -11,6 +11,7 @@ use model::{
         cron::CronSpec,
         item::{ItemKind, ItemSpec},
     },
+    stack::StackRequest,
     traffic::network::NetworkSpec,
     volume::DataTask,
 };
@@ -34,7 +35,7 @@ pub(super) enum Need<'a> {
     Redeclare { service: &'a str, spec: &'a ServiceSpec },
     /// An earlier declaration of a service.
     Return { service: &'a str, to: Option<TemplateVersion>, despite_freeze: bool },
-    /// A backup of a volume, or the way back.
+    /// A backup, restore or move of a volume.
     Data { volume: &'a str, despite_freeze: bool },
     /// Images for nodes: whoever loads one says what its name means there.
     Load,
@@ -46,12 +47,16 @@ pub(super) enum Need<'a> {
     SetCron(&'a CronSpec),
     /// Something of a cron.
     Cron(&'a str),
+    /// A deployment of a stack. Each of its steps has its own need.
+    Stack(&'a StackRequest),
     /// A change of a node.
     Node { node: &'a str, change: &'a NodeChange },
     /// An object, in place of the one of its name.
     Put(&'a Object),
     /// The end of an object.
     Delete { kind: ObjectKind, name: &'a str },
+    /// A deploy token, deploy binding or alert; without `new` its removal.
+    TeamObject { kind: ObjectKind, name: &'a str, new: Option<&'a Object> },
     /// A new network.
     CreateNetwork(&'a NetworkSpec),
     /// The end of a network.
@@ -95,6 +100,7 @@ impl<'a> Need<'a> {
         match request {
             Request::CreateService(spec) => Self::Create(spec),
             Request::Preview(change) => Self::of(change),
+            Request::Stack(request) => Self::Stack(request),
             Request::UpdateService { service, spec, .. } => Self::Redeclare { service, spec },
             Request::ScaleServices(scales) => Self::Scale(scales),
             Request::RollbackService(service) => Self::Return { service, to: None, despite_freeze: false },
@@ -116,10 +122,16 @@ impl<'a> Need<'a> {
             Request::RemoveService(of) => service(Verb::Remove, of),
             Request::UpdateNode { node, change } => Self::Node { node, change },
             Request::RemoveNode { .. } => Self::Admin(Verb::Nodes),
-            Request::CreateToken { .. }
-            | Request::RevokeToken(_)
-            | Request::Put { object: Object::DeployToken { .. }, .. }
-            | Request::Delete { kind: ObjectKind::DeployToken, .. } => Self::Admin(Verb::Tokens),
+            Request::CreateToken { .. } | Request::RevokeToken(_) => Self::Admin(Verb::Tokens),
+            Request::Put {
+                object: new @ (Object::DeployToken { .. } | Object::DeployBinding(_) | Object::Alert(_)),
+                ..
+            } => Self::TeamObject { kind: new.kind(), name: new.name(), new: Some(new) },
+            Request::Delete {
+                kind: kind @ (ObjectKind::DeployToken | ObjectKind::DeployBinding | ObjectKind::Alert),
+                name,
+            } => Self::TeamObject { kind: *kind, name, new: None },
+            Request::MoveVolume { volume, .. } => Self::Data { volume, despite_freeze: false },
             Request::Exchange(_) => Self::Exchange,
             Request::SetSettings(_) | Request::JudgeJoiner { .. } => Self::Admin(Verb::Settings),
             Request::TransferLeader { .. } => Self::Lead,
@@ -149,7 +161,6 @@ impl<'a> Need<'a> {
             | Request::Delete { kind: ObjectKind::Item(kind), name } => Self::Item { kind: *kind, name },
             Request::RotateKey
             | Request::ConfirmRestore { .. }
-            | Request::MoveVolume { .. }
             | Request::SetVolumeHome { .. }
             | Request::RotateAuthority { .. }
             | Request::FinishRotation { .. } => Self::Admin(Verb::Settings),
@@ -160,6 +171,7 @@ impl<'a> Need<'a> {
             Request::ListLogins => Self::Greet,
             Request::ListServices
             | Request::GetService(_)
+            | Request::GetStacks(_)
             | Request::ListTasks(_)
             | Request::List(_)
             | Request::CheckPolicies { .. }

@@ -587,7 +587,7 @@ fn rows() -> Vec<(&'static str, Request)> {
         ("get status", Request::GetStatus),
         ("get traffic", Request::GetTraffic { of: None, span: Span::Hour }),
         ("explain", Request::Explain("shop".into())),
-        ("watch", Request::Watch { after: None, until: None }),
+        ("watch", Request::Watch { after: None, until: None, stack: None }),
         ("logs ispyb", logs("ispyb")),
         ("logs shop", logs("shop")),
         ("logs task on n1", logs("ispyb.1")),

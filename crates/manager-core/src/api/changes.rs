@@ -88,10 +88,30 @@ enum Work {
 
 /// Carries a change out; this member leads and serves.
 pub(crate) fn submit(parts: &mut Parts<'_>, ask: Ask) {
-    let asked = Asked { origin: origin_of(parts.raft.store(), &ask), ..Asked::of(&ask) };
     if ask.is_preview {
+        let asked = Asked { origin: origin_of(parts.raft.store(), &ask), ..Asked::of(&ask) };
         return answer_preview(parts, ask, &asked);
     }
+    carry_out(parts, ask, |parts, request, asked| {
+        admit(parts, asked.handle, &asked.identity, request, asked)
+    });
+}
+
+/// The same for a request whose command the caller makes.
+pub(super) fn submit_with(
+    parts: &mut Parts<'_>,
+    ask: Ask,
+    command: impl FnOnce(&mut Parts<'_>, Request, &Asked) -> Result<Command, ApiError>,
+) {
+    carry_out(parts, ask, |parts, request, asked| command(parts, request, asked).map(Work::Propose));
+}
+
+fn carry_out(
+    parts: &mut Parts<'_>,
+    ask: Ask,
+    admit: impl FnOnce(&mut Parts<'_>, Request, &Asked) -> Result<Work, ApiError>,
+) {
+    let asked = Asked { origin: origin_of(parts.raft.store(), &ask), ..Asked::of(&ask) };
     let Ask { handle, identity, request_id, request, .. } = ask;
     let full = parts.raft.space() != SpaceState::Enough && !planted::is(Bug::FullDiskIgnored);
     if full && !matches!(request, Request::TransferLeader { .. }) {
@@ -116,7 +136,7 @@ pub(crate) fn submit(parts: &mut Parts<'_>, ask: Ask) {
         .and_then(|()| parts.raft.check_state_size(&request))
         .and_then(|()| check_roles_settled(parts.raft.store(), parts.effects, &identity))
         .and_then(|()| parts.images.check_tag_resolved(parts.raft, &identity, &request));
-    let work = allowed.and_then(|()| admit(parts, handle, &identity, request, &asked));
+    let work = allowed.and_then(|()| admit(parts, request, &asked));
     let outcome =
         match work.and_then(|work| need_not_wait(parts.raft.store(), parts.effects, &work).map(|()| work)) {
             Ok(Work::Propose(command)) => {
@@ -130,9 +150,7 @@ pub(crate) fn submit(parts: &mut Parts<'_>, ask: Ask) {
                     }
                     Err(refusal) => Err(refusal.into()),
                     Ok(()) => {
-                        note_owners(parts.raft.store(), parts.effects, &command);
-                        note_copies_lost_by(parts.raft, parts.effects, &command);
-                        let purpose = purpose_of(parts.raft.store(), handle, &command);
+                        let purpose = announce(parts, Some(handle), &command);
                         parts.effects.propose_for(&asked, command, purpose)
                     }
                 }
@@ -176,6 +194,13 @@ pub(crate) fn submit(parts: &mut Parts<'_>, ask: Ask) {
     if let Err(error) = outcome {
         parts.audit.refuse(parts.raft, parts.effects, &asked, error);
     }
+}
+
+/// Proposes the records that go before a command in the log, and returns the purpose to propose it for.
+pub(super) fn announce(parts: &mut Parts<'_>, handle: Option<u64>, command: &Command) -> Purpose {
+    note_owners(parts.raft.store(), parts.effects, command);
+    command.parts().for_each(|part| note_copies_lost_by(parts.raft, parts.effects, part));
+    purpose_of(parts.raft.store(), handle, command)
 }
 
 /// Whether a request may be refused just because it was done: a removal finds nothing, a
@@ -476,6 +501,9 @@ fn admit(
         }
         Request::ChangeSession(change) => Command::ChangeSession(change),
         Request::Delete { kind: ObjectKind::LoginMethod, name } => Command::RemoveLoginMethod { name },
+        Request::Stack(_) => {
+            return Err(ApiError::internal("a stack was taken for one of its steps"));
+        }
         Request::LogIn(_) => {
             return Err(ApiError::internal("a proof was taken for a change"));
         }
@@ -518,6 +546,27 @@ pub(super) fn command_of(
             .map_err(ApiError::from),
         _ => Err(ApiError::internal("a change that can be previewed has no command")),
     }
+}
+
+/// The command for a step of a deployment. `is_judged`: the policies are asked.
+///
+/// # Errors
+/// It would be refused, or has to wait for another change.
+pub(super) fn step_of(
+    parts: &mut Parts<'_>,
+    request: Request,
+    asked: &Asked,
+    is_judged: bool,
+) -> Result<Command, ApiError> {
+    let work = admit(parts, asked.handle, &asked.identity, request, asked)?;
+    need_not_wait(parts.raft.store(), parts.effects, &work)?;
+    let Work::Propose(command) = work else { return Err(ApiError::internal("a step has no command")) };
+    // The step was made of the service as it is now.
+    Subject::of(&command).map_or(Ok(()), |subject| parts.effects.proposals().has_no_change_of(&subject))?;
+    if is_judged {
+        admits(parts.raft, parts.effects, parts.images, &asked.identity, &command)?;
+    }
+    Ok(command)
 }
 
 /// # Errors
@@ -601,35 +650,36 @@ fn new_token(
 }
 
 /// What a client's change is proposed for: some keep others waiting until they are applied.
-fn purpose_of(store: &Store, handle: u64, command: &Command) -> Purpose {
-    let writer = match command {
+fn purpose_of(store: &Store, handle: Option<u64>, command: &Command) -> Purpose {
+    let writers = command.parts().filter_map(|part| match part {
         Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => {
             Some(Cow::Borrowed(&**spec))
         }
         Command::SetCron { spec, .. } => Some(Cow::Borrowed(&*spec.job)),
         Command::RollbackService { id, to, .. } => store.way_back(*id, *to),
         _ => None,
-    };
-    let mounts = writer.iter().flat_map(|spec| &spec.template.container.mounts);
+    });
+    let writers = Vec::from_iter(writers);
+    let mounts = writers.iter().flat_map(|spec| &spec.template.container.mounts);
     let volumes: Vec<String> =
         mounts.filter_map(|mount| Some(mount.exclusive_volume()?.to_owned())).collect();
-    let counted = store.counted_of(command);
+    let counted = Vec::from_iter(command.parts().flat_map(|part| store.counted_of(part)));
     let subjects = match command {
         // A policy allows a count beyond its limit if it is lower than the present one.
         Command::ScaleServices(scales) if !store.policies().is_empty() => {
             scales.iter().map(|(id, _)| Subject::Service(*id)).collect()
         }
+        Command::Stack(_) => command.parts().chain([command]).filter_map(Subject::of).collect(),
         _ => Vec::from_iter(Subject::of(command)),
     };
-    let holds = held_by(store, command);
-    if !volumes.is_empty() || !counted.is_empty() || !subjects.is_empty() || !holds.is_empty() {
-        return Purpose::Declare { handle, volumes, counted, subjects, holds };
-    }
-    match command {
-        Command::UpdateUser { id, .. } | Command::RemoveUser { id } => {
+    let holds = Vec::from_iter(command.parts().flat_map(|part| held_by(store, part)));
+    let claims_nothing = volumes.is_empty() && counted.is_empty() && subjects.is_empty() && holds.is_empty();
+    match (handle.filter(|_| claims_nothing), command) {
+        (None, _) => Purpose::Declare { handle, volumes, counted, subjects, holds },
+        (Some(handle), Command::UpdateUser { id, .. } | Command::RemoveUser { id }) => {
             Purpose::ChangeUser { handle, user: *id }
         }
-        _ => Purpose::Client { handle },
+        (Some(handle), _) => Purpose::Client { handle },
     }
 }
 

@@ -144,7 +144,7 @@ pub(super) fn update_item(
     let skips = |service: &&Service| service.is_rolling() && may_skip(service);
     let skipping = store.services().filter(follows).filter(skips).map(|it| it.spec.name.clone()).collect();
     except.retain(|name| store.service_by_name(name).is_some());
-    Ok(Command::UpdateItem { kind, name, version, except, skipping })
+    Ok(Command::UpdateItem { kind, name, version, except, except_crons: Vec::new(), skipping })
 }
 
 /// # Errors

@@ -15,14 +15,16 @@ mod reads;
 mod releases;
 pub(crate) mod requests;
 mod services;
+mod stacks;
 mod streams;
+mod teams;
 mod watch;
 
 use model::time::Instant;
 
 use crate::{
     agents::Agents,
-    api::{backup::Backups, requests::Queries, streams::OpenStreams, watch::Watchers},
+    api::{backup::Backups, requests::Queries, stacks::Stacks, streams::OpenStreams, watch::Watchers},
     audit::Audit,
     auth::Auth,
     effects::Effects,
@@ -40,6 +42,7 @@ pub(crate) struct Api {
     watchers: Watchers,
     held: OpenStreams,
     backups: Backups,
+    stacks: Stacks,
 }
 
 /// The parts that a request may need.

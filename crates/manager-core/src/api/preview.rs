@@ -7,7 +7,7 @@ use model::{
     command::{Answer, Command, Entry},
     id::ServiceId,
     request::{ApiError, Preview, PreviewedMove, PreviewedTask, Reply, Response},
-    service::{ImagePin, Slot, task::Task},
+    service::{ImagePin, Service, Slot, task::Task},
 };
 use store::Store;
 
@@ -79,6 +79,15 @@ fn foresee(
         apply(&mut next, Identity::Manager(raft.config().member), command).outcome?;
     }
     let Some(service) = next.service(id) else { return Ok(Preview { changes, ..Preview::default() }) };
+    let image = match images.just_said(raft, id, &service.spec.template.container.image) {
+        Some(ImagePin::Digest(image)) => Some(image),
+        _ => None,
+    };
+    Ok(Preview { changes, image, ..effect_on_replicas(&next, service) })
+}
+
+/// The replicas that a service replaces or stops for the spec that it has just got.
+pub(super) fn effect_on_replicas(store: &Store, service: &Service) -> Preview {
     let is_wanted = |task: &Task| match task.slot {
         _ if service.removing => false,
         Slot::Replica(number) => service.rank(number).is_some(),
@@ -86,22 +95,18 @@ fn foresee(
     };
     let told = |task: &Task| PreviewedTask {
         slot: task.slot,
-        node: task.node.and_then(|id| next.node(id)).map(|node| node.facts.hostname.clone()),
+        node: task.node.and_then(|id| store.node(id)).map(|node| node.facts.hostname.clone()),
     };
-    let active = || next.replicas_of_service(id).filter(|task| task.is_active());
+    let active = || store.replicas_of_service(service.id).filter(|task| task.is_active());
     let mut preview = Preview {
-        changes,
-        replaced: active().filter(|task| is_wanted(task) && !next.is_current(task)).map(told).collect(),
+        changes: Some(true),
+        replaced: active().filter(|task| is_wanted(task) && !store.is_current(task)).map(told).collect(),
         stopped: active().filter(|task| !is_wanted(task)).map(told).collect(),
-        moved: Vec::new(),
-        image: match images.just_said(raft, id, &service.spec.template.container.image) {
-            Some(ImagePin::Digest(image)) => Some(image),
-            _ => None,
-        },
+        ..Preview::default()
     };
     preview.replaced.sort_by_key(|task| task.slot);
     preview.stopped.sort_by_key(|task| task.slot);
-    Ok(preview)
+    preview
 }
 
 fn foresee_moves(raft: &Raft) -> Preview {

@@ -37,6 +37,7 @@ impl Api {
             Request::ListServices => Question::Services,
             Request::GetService(reference) => Question::Service(reference.clone()),
             Request::ListTasks(filter) => Question::Tasks(filter.clone()),
+            Request::GetStacks(name) => Question::Stacks(name.clone()),
             Request::ListNodes => Question::Nodes,
             Request::GetNode(reference) => Question::Node(reference.clone()),
             Request::List(ObjectKind::Network) => Question::Networks,

@@ -12,7 +12,7 @@ use model::{
         Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion,
         item::ItemKind,
     },
-    stack::NAMESPACE,
+    stack::{Deployment, NAMESPACE, Stack},
     status::Message,
     traffic::route::{IngressPort, changed_target},
 };
@@ -52,6 +52,13 @@ pub(crate) fn deploy(
     if service.is_rolling() && !overtakes {
         return Err(ApiError::new(ErrorCode::Conflict, busy(&raft.present(), service)));
     }
+    if let Some(Deployment { revision, progress, .. }) = store.stack_of(service).map(Stack::newest)
+        && (progress.state.is_progressing() && !progress.is_finishing && note.despite_freeze.is_none())
+    {
+        let message = message!(DeploymentRuns { stack: revision.stack, revision: revision.number });
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+
     if !note.at_next_window && note.despite_freeze.is_none() {
         let tasks = store.tasks_of_service(id).filter(|task| task.is_active());
         let nodes = tasks.filter_map(|task| task.node);

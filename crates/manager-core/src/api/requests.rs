@@ -20,7 +20,8 @@ use crate::{
         changes::submit,
         log_plans::{plan_logs, plan_stats},
         reads::{answer_listing, read_view},
-        watch::send_stream,
+        teams::add_team_label,
+        watch::{Span, send_stream},
     },
     audit::Audit,
     auth::{authorize::authorize, users::about_oneself},
@@ -53,7 +54,7 @@ impl Api {
     }
 
     /// Refuses, refers, parks or takes a request. Changes are judged by the leader alone, who can record a refusal.
-    fn route(&mut self, parts: &mut Parts<'_>, ask: Ask) {
+    fn route(&mut self, parts: &mut Parts<'_>, mut ask: Ask) {
         if let Some(error) = not_verified_here(parts.raft, &ask.identity) {
             return parts.effects.reply(ask.handle, Err(error));
         }
@@ -65,6 +66,7 @@ impl Api {
         if change && !parts.raft.can_work() {
             return self.queries.parked.push_back(ask);
         }
+        add_team_label(parts.raft.store(), &ask.identity, &mut ask.request);
         // What a user or a service may do is for whoever answers to decide: the state of a manager that refers to the leader may lag behind it.
         let stale = ask.consistency == Consistency::Stale && can_be_stale(&ask.request);
         let local = stale && knows(parts.raft.store(), &ask.identity);
@@ -88,6 +90,8 @@ impl Api {
             parts.effects.reply(ask.handle, Err(error));
         } else if matches!(ask.request, Request::LogIn(_)) {
             parts.auth.log_in(parts.raft, parts.effects, parts.audit, parts.pki, ask);
+        } else if matches!(ask.request, Request::Stack(_)) {
+            self.queue_stack_request(parts, ask);
         } else if let Some(ask) =
             parts.images.resolve_image_first(parts.raft, parts.effects, parts.pki, parts.agents, ask)
         {
@@ -167,9 +171,16 @@ impl Api {
             return parts.effects.reply(handle, Err(error));
         }
         match &request {
-            Request::Watch { after, until } => {
+            Request::Watch { after, until, stack } => {
                 self.hold(parts.raft, handle, &identity, &request);
-                self.begin_watch(parts.raft, parts.effects, handle, (*after, *until), identity, stale);
+                self.begin_watch(
+                    parts.raft,
+                    parts.effects,
+                    handle,
+                    Span { after: *after, until: *until, stack: stack.clone() },
+                    identity,
+                    stale,
+                );
             }
             Request::Whoami | Request::CheckSession(_) | Request::CanI { .. } => {
                 let result = about_oneself(parts.raft, &identity, &request);

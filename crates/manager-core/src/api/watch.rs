@@ -9,6 +9,7 @@ use model::{
     request::{ApiError, ErrorCode, Reply, Response},
     time::Instant,
 };
+use store::Store;
 
 use crate::{
     Action,
@@ -39,7 +40,15 @@ struct Watch {
     until: Option<u64>,
     /// Events of this service only.
     only: Option<String>,
+    stack: Option<String>,
     stale: bool,
+}
+
+/// The events that a client asks for.
+pub(super) struct Span {
+    pub(super) after: Option<Revision>,
+    pub(super) until: Option<u64>,
+    pub(super) stack: Option<String>,
 }
 
 /// All open watches.
@@ -68,7 +77,7 @@ impl Api {
         raft: &Raft,
         effects: &mut Effects,
         handle: u64,
-        (after, until): (Option<Revision>, Option<u64>),
+        Span { after, until, stack }: Span,
         identity: Identity,
         stale: bool,
     ) {
@@ -78,8 +87,9 @@ impl Api {
         }
         effects.lift_deadline(handle);
         let after = after.unwrap_or_else(|| raft.store().revision());
-        let only = events_for(raft.store(), &identity);
-        self.watchers.open.insert(handle, Watch { identity, after, until, only, stale });
+        let (only, own_stack) = events_for(raft.store(), &identity);
+        let stack = own_stack.or(stack);
+        self.watchers.open.insert(handle, Watch { identity, after, until, only, stack, stale });
         self.watchers.fresh = true;
         // So that a client knows that from here on it misses nothing.
         send_stream(raft, effects, handle, Response::Events(Vec::new()), stale);
@@ -147,6 +157,7 @@ impl Api {
                     watch.after = last.revision;
                     let only = watch.only.as_deref();
                     let shown = events.into_iter().filter(|event| only.is_none_or(|name| is_of(event, name)));
+                    let shown = shown.filter(|event| is_watched(raft.store(), event, watch.stack.as_deref()));
                     let shown: Vec<Event> = shown.cloned().collect();
                     if shown.is_empty() {
                         continue;
@@ -179,6 +190,21 @@ fn is_of(event: &Event, service: &str) -> bool {
         | EventKind::Member { .. }
         | EventKind::Network { .. }
         | EventKind::Item { .. }
+        | EventKind::Stack { .. }
         | EventKind::Token { .. } => false,
+    }
+}
+
+/// A watch of a stack gets the events of that stack and of its services. Any other watch gets all but those of stacks.
+fn is_watched(store: &Store, event: &Event, stack: Option<&str>) -> bool {
+    let Some(stack) = stack else { return !matches!(event.kind, EventKind::Stack { .. }) };
+    match &event.kind {
+        EventKind::Stack { name, .. } => name == stack,
+        EventKind::Service { id, .. }
+        | EventKind::Rollout { service: id, .. }
+        | EventKind::Task { service: id, .. } => {
+            store.service(*id).is_some_and(|service| model::stack::is_of(stack, &service.spec.labels))
+        }
+        _ => false,
     }
 }

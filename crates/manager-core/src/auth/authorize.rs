@@ -1,5 +1,6 @@
 //! The one check that every request passes, and passes again when it has waited.
 
+use model::access::Scope;
 use model::{
     access::identity::Identity,
     cluster::restore::{CONFIRM_COMMAND, PendingRestore},
@@ -8,6 +9,7 @@ use model::{
 };
 use store::Store;
 
+use crate::access::decide_for_team;
 use crate::{access::decide, auth::deploy_tokens::authorize_deployer, raft::Raft};
 
 /// Whether an identity may ask something, as the state is applied here. Asked again when a request that had to wait goes on.
@@ -38,6 +40,22 @@ pub(crate) fn authorize(raft: &Raft, identity: &Identity, request: &Request) -> 
         return Err(ApiError::new(ErrorCode::Unauthenticated, message));
     }
     decide(store, identity, request)
+}
+
+/// Whether the author of a stack's revision may take a step of its deployment. The author's login or connection
+/// may have ended since.
+///
+/// # Errors
+/// The author's present roles do not allow it.
+pub(crate) fn authorize_step(
+    store: &Store,
+    (author, team): (&Identity, Option<&Scope>),
+    request: &Request,
+) -> Result<(), ApiError> {
+    match team {
+        Some(team) => decide_for_team(store, author, team, request),
+        None => decide(store, author, request),
+    }
 }
 
 /// Restricts requests during a pending restore: only admins change anything, and credentials

@@ -1,5 +1,5 @@
-//! What the bearer of a deploy token may ask: to bring an image of one service, to go back, and to look at that service
-//! (invariant I21). Everything else is refused, with the rule and whom to ask.
+//! What the bearer of a deploy token may ask: to deploy, roll back and look at one service or one stack (invariant
+//! I21). Everything else is refused, with the rule and whom to ask.
 //!
 //! [`need`] says of every request what it takes; a new request without a line there does not compile. The answer to it is a
 //! decision on the token and the state alone, asked when the request comes, again when a read is answered, and in
@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use model::access::{UserRole, deployer::DeployTokenSpec};
+use model::stack::{StackAction, StackRequest};
 use model::{
     access::{
         deployer::{DeployToken, DeployTokenView, DeployVerb, TokenDigest},
@@ -23,6 +25,7 @@ use model::{
 use planted::Bug;
 use store::Store;
 
+use crate::access::Person;
 use crate::raft::Raft;
 
 /// What a request takes.
@@ -33,6 +36,10 @@ enum Need<'a> {
     Return { service: &'a str, to: Option<TemplateVersion>, note: Option<&'a ReleaseNote> },
     /// To see a service.
     See(&'a str),
+    /// To deploy or roll back a stack.
+    Stack(&'a StackRequest),
+    /// To see a stack.
+    SeeStack(&'a str),
     /// To see events; those of the one service are shown.
     Events,
     /// To read what a service or one of its tasks writes.
@@ -105,6 +112,9 @@ fn need(request: &Request) -> Need<'_> {
         Request::Join(_) => Need::Never("join"),
         Request::RenewCertificate { .. } | Request::Reenrol(_) => Need::Never("have a certificate"),
         Request::ListServices => Need::Never("list services"),
+        Request::Stack(request) => Need::Stack(request),
+        Request::GetStacks(Some(stack)) => Need::SeeStack(stack),
+        Request::GetStacks(None) => Need::Never("list stacks"),
         Request::ListTasks(_) => Need::Never("list tasks"),
         Request::List(ObjectKind::Network) | Request::GetNetwork(_) => Need::Never("see networks"),
         Request::List(ObjectKind::Cron) => Need::Never("list crons"),
@@ -173,19 +183,34 @@ pub(super) fn authorize_deployer(
             }
             // Both count as Docker Hub's, but only one of them is pulled from there.
             let is_elsewhere = store.default_registry().host() != Some(HUB);
-            if is_elsewhere && tells_registry(image) != tells_registry(&token.spec.image) {
+            if is_elsewhere
+                && token.spec.stack.is_none()
+                && tells_registry(image) != tells_registry(&token.spec.image)
+            {
                 let own = &token.spec.image;
                 return refuse(format!("it is for images of {own} only, and {image} is another registry's"));
             }
-            obeys(store, token, note)
+            obeys(store, token, service, note)
         }
         Need::Return { service, to, note } => {
             check_service(store, token, DeployVerb::Rollback, service)?;
             may_return(store, token, service, to)?;
-            note.map_or(Ok(()), |note| obeys(store, token, note))
+            note.map_or(Ok(()), |note| obeys(store, token, service, note))
         }
         Need::See(service) => check_service(store, token, DeployVerb::Status, service),
-        Need::Events => verb(token, DeployVerb::Status),
+        Need::Stack(StackRequest { name, action, .. }) => {
+            let wanted = match action {
+                StackAction::Deploy { .. } => DeployVerb::Deploy,
+                StackAction::Rollback(_) => DeployVerb::Rollback,
+                StackAction::Remove => return refuse("no deploy token allows to remove stacks".to_owned()),
+            };
+            check_stack(store, token, wanted, name)
+        }
+        Need::SeeStack(stack) => check_stack(store, token, DeployVerb::Status, stack),
+        Need::Events => match &token.spec.stack {
+            Some(stack) => check_stack(store, token, DeployVerb::Status, stack),
+            None => check_service(store, token, DeployVerb::Status, &token.spec.service),
+        },
         Need::Read(of) => {
             let of_task = store.resolve_task(of).ok().and_then(|task| store.service(task.service));
             match of_task.filter(|_| store.resolve_service(of).is_err()) {
@@ -207,13 +232,30 @@ fn check_service(
     reference: &str,
 ) -> Result<(), ApiError> {
     verb(token, wanted)?;
-    let own = &token.spec.service;
+    let grant = &token.spec;
     // What else there is, or is not, is none of the bearer's business.
-    let meant = store.resolve_service(reference).map(|service| service.spec.name.as_str());
-    if meant.unwrap_or(reference) == own {
-        return Ok(());
-    }
-    Err(denied(token, &format!("it is for service \"{own}\" and no other")))
+    let is_own = match (store.resolve_service(reference), &grant.stack) {
+        (Ok(service), _) => grant.covers(&service.spec),
+        (Err(_), Some(stack)) => reference == stack || reference.starts_with(&format!("{stack}_")),
+        (Err(_), None) => reference == grant.service,
+    };
+    if is_own { Ok(()) } else { Err(of_other(token)) }
+}
+
+/// The verb is allowed, and this is the token's stack, all of which belongs to the token's team.
+fn check_stack(store: &Store, token: &DeployToken, wanted: DeployVerb, stack: &str) -> Result<(), ApiError> {
+    let team = token.spec.acting_team().filter(|_| token.spec.stack.as_deref() == Some(stack));
+    let is_own = |team| {
+        Person { store, identity: &token.identity(), roles: &[UserRole::Team(team)] }.reads_stack(stack)
+    };
+    if team.is_some_and(is_own) { verb(token, wanted) } else { Err(of_other(token)) }
+}
+
+fn of_other(token: &DeployToken) -> ApiError {
+    let DeployTokenSpec { service, stack, team, .. } = &token.spec;
+    let (kind, name) = stack.as_ref().map_or(("service", service), |stack| ("stack", stack));
+    let team = team.as_ref().map(|team| format!(" of team {team}")).unwrap_or_default();
+    denied(token, &format!("it is for {kind} \"{name}\"{team} and no other"))
 }
 
 fn may_return(
@@ -250,13 +292,12 @@ fn may_return(
 }
 
 /// What an admin has laid down for releases of the service stays in force.
-fn obeys(store: &Store, token: &DeployToken, note: &ReleaseNote) -> Result<(), ApiError> {
+fn obeys(store: &Store, token: &DeployToken, service: &str, note: &ReleaseNote) -> Result<(), ApiError> {
     if note.despite_freeze.is_some() {
         let why = "it may not override a freeze; --at-next-window waits for its end";
         return Err(denied(token, why));
     }
-    let declared = store.service_by_name(&token.spec.service);
-    let declared = declared.is_some_and(|service| service.spec.update.canary.is_some());
+    let declared = store.resolve_service(service).is_ok_and(|service| service.spec.update.canary.is_some());
     if declared && note.canary.is_some() {
         let why = "the service declares canaries of its own, which it may not replace";
         return Err(denied(token, why));
@@ -264,10 +305,11 @@ fn obeys(store: &Store, token: &DeployToken, note: &ReleaseNote) -> Result<(), A
     Ok(())
 }
 
-/// The service whose events a watcher sees; `None`: all.
-pub(crate) fn events_for(store: &Store, identity: &Identity) -> Option<String> {
-    let Identity::Deployer { id, .. } = identity else { return None };
-    Some(store.deploy_token(*id).map_or_else(String::new, |token| token.spec.service.clone()))
+/// The service and the stack to whose events a watcher is limited.
+pub(crate) fn events_for(store: &Store, identity: &Identity) -> (Option<String>, Option<String>) {
+    let Identity::Deployer { id, .. } = identity else { return (None, None) };
+    let grant = store.deploy_token(*id).map(|token| token.spec.clone()).unwrap_or_default();
+    (Some(grant.service).filter(|_| grant.stack.is_none()), grant.stack)
 }
 
 /// When the authority of a token's time was replaced, if that counts no more. The fingerprint

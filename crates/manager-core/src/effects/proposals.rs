@@ -27,6 +27,8 @@ use crate::effects::{Effects, Signal, ask::Asked, certificate_request::Issue, ex
 const MAX_CLIENT_PROPOSALS: usize = 4_096;
 /// Bytes of one entry: a message with it still fits the transport, and no spec comes near.
 const MAX_ENTRY: usize = 1024 * 1024;
+/// A stack's entry has its revision, the state to roll back to, its first steps and the values of its secrets.
+const MAX_STACK_ENTRY: usize = 16 * MAX_ENTRY;
 /// Entries of one batch, so that a batch is a step and not a pause. It also ends when it has as many
 /// bytes as one entry may.
 const MAX_BATCH: usize = 1_024;
@@ -46,7 +48,8 @@ pub(crate) enum Purpose {
     /// A client whose declaration writes to these volumes, counts towards quotas, changes these
     /// subjects or holds these resources: until it is applied, the state shows none of that.
     Declare {
-        handle: u64,
+        /// `None`: the step of a stack's deployment, for which no client waits.
+        handle: Option<u64>,
         volumes: Vec<String>,
         counted: Vec<Counted<'static>>,
         subjects: Vec<Subject>,
@@ -120,6 +123,7 @@ pub(crate) enum Subject {
     Item(ItemKind, String),
     /// Its declaration or its rollout, not its count.
     Service(ServiceId),
+    Stack(String),
 }
 
 impl Subject {
@@ -135,6 +139,7 @@ impl Subject {
             Command::UpdateService { id, .. }
             | Command::RollbackService { id, .. }
             | Command::SteerRollout { id, .. } => Self::Service(*id),
+            Command::Stack(change) => Self::Stack(change.name.clone()),
             _ => return None,
         })
     }
@@ -281,9 +286,10 @@ impl Effects {
         {
             stamp(&mut entry);
             let bytes = entry.to_bytes();
-            if bytes.len() > MAX_ENTRY && purpose.is_client() {
+            let max = if matches!(entry.command, Command::Stack(_)) { MAX_STACK_ENTRY } else { MAX_ENTRY };
+            if bytes.len() > max && purpose.is_client() {
                 self.proposals.clients -= 1;
-                let message = message!(ChangeTooLarge { bytes: bytes.len(), max: MAX_ENTRY });
+                let message = message!(ChangeTooLarge { bytes: bytes.len(), max });
                 let error = Box::new(ApiError::new(ErrorCode::Invalid, message));
                 self.signal(Signal::ProposalRefused { purpose: Box::new(purpose), error });
                 continue;

@@ -98,6 +98,7 @@ impl Manager {
         self.scheduler.note_change(change);
         self.images.note_change(self.raft.store(), change);
         self.routing.note_change(self.raft.store(), change);
+        self.api.note_change(self.raft.store(), change);
     }
 
     fn on_member_changed(&mut self) {
@@ -126,7 +127,7 @@ impl Manager {
             Purpose::Client { handle }
             | Purpose::Probe { handle, .. }
             | Purpose::ChangeUser { handle, .. }
-            | Purpose::Declare { handle, .. }
+            | Purpose::Declare { handle: Some(handle), .. }
             | Purpose::Transfer { handle, .. }
             | Purpose::Exec { handle, .. }
             | Purpose::Backup { handle, .. } => {
@@ -136,6 +137,7 @@ impl Manager {
             Purpose::Note(refused) => noting_lost(&mut self.effects, refused, &error),
             Purpose::Decide
             | Purpose::Register { .. }
+            | Purpose::Declare { handle: None, .. }
             | Purpose::Observe { .. }
             | Purpose::Facts { .. }
             | Purpose::Down { .. }
@@ -156,7 +158,7 @@ impl Manager {
         match purpose {
             Purpose::Client { handle }
             | Purpose::ChangeUser { handle, .. }
-            | Purpose::Declare { handle, .. } => {
+            | Purpose::Declare { handle: Some(handle), .. } => {
                 let result = applied.outcome.map_err(ApiError::from).map(|answer| changed(answer, index));
                 self.effects.reply(handle, result);
             }
@@ -189,7 +191,7 @@ impl Manager {
             | Purpose::VolumeLoss
             | Purpose::Forget(_)
             | Purpose::Nobody => self.log_rejection(&entry.command, applied.outcome),
-            Purpose::BeginAudit => {}
+            Purpose::BeginAudit | Purpose::Declare { handle: None, .. } => {}
             Purpose::Note(refused) => on_noted(&mut self.effects, refused),
             Purpose::Exec { handle, opening } => {
                 self.with_parts(|api, parts| api.begin_exec(parts, handle, *opening))

@@ -37,6 +37,7 @@ impl Manager {
             Event::Request { handle, identity, request_id, consistency, deadline, request, origin } => {
                 let (request, is_preview) = match request {
                     Request::Preview(change) if change.can_be_previewed() => (*change, true),
+                    Request::Stack(stack) if stack.dry_run => (Request::Stack(stack), true),
                     request => (request, false),
                 };
                 let ask = Ask { handle, identity, request_id, consistency, request, is_preview, origin };
@@ -163,6 +164,10 @@ impl Manager {
                         job,
                         Err(RegistryRefusal::Unreachable(why)),
                     );
+                }
+                Signal::Resume(ask) if self.api.is_stack_lookup(&ask) => self.api.on_stack_lookup(&ask, None),
+                Signal::Refuse { ask, error } if self.api.is_stack_lookup(&ask) => {
+                    self.api.on_stack_lookup(&ask, Some(*error))
                 }
                 Signal::Resume(ask) => self.with_parts(|_, parts| submit(parts, *ask)),
                 Signal::Refuse { ask, error } => {

@@ -142,6 +142,12 @@ impl Raft {
         &self.store
     }
 
+    /// Puts a copy of the state in its place, on which changes are checked that build on each other. The caller
+    /// puts the returned state back before anything else runs.
+    pub(crate) fn replace_store(&mut self, copy: Store) -> Store {
+        std::mem::replace(&mut self.store, copy)
+    }
+
     /// The consensus node, for its role, term and indices.
     pub(crate) fn node(&self) -> &Node {
         &self.node

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use consensus::{MAX_SNAPSHOT, SnapshotMeta};
+use model::stack::StackAction;
 use model::{
     cluster::Object,
     message,
@@ -106,7 +107,7 @@ impl Raft {
                 | Request::Put { object: Object::Item { .. }, .. }
                 | Request::UpdateItem { .. }
                 | Request::Put { object: Object::Cron(_), .. }
-        );
+        ) || matches!(request, Request::Stack(stack) if matches!(stack.action, StackAction::Deploy { .. }));
         if !adds || self.snapshots.size < FULL {
             return Ok(());
         }

@@ -264,6 +264,7 @@ impl Routing {
         let command = match version.number {
             1 => Command::CreateItem { spec: own(&name), version },
             _ => Command::UpdateItem {
+                except_crons: Vec::new(),
                 kind: ItemKind::Secret,
                 name,
                 version,

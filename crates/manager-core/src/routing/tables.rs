@@ -169,8 +169,12 @@ impl Routes {
             Change::Cluster | Change::Object(ObjectKind::Volume, _) => {
                 self.dirty.extend(store.services().filter(|it| it.spec.failover.is_some()).map(|it| it.id));
             }
-            Change::Task(_) | Change::Member(_) | Change::Token(_) | Change::Cron(_) | Change::Object(..) => {
-            }
+            Change::Task(_)
+            | Change::Member(_)
+            | Change::Token(_)
+            | Change::Stack(_)
+            | Change::Cron(_)
+            | Change::Object(..) => {}
         }
     }
 

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use model::{
     access::{UserRole, hidden::HIDDEN, identity::Identity},
     cluster::alert::AlertView,
+    message,
     request::{ItemView, Response, ServiceView},
     service::{Service, ServiceSpec, TaskTemplate, container::ContainerSpec, cron::Cron, release::Release},
+    stack::Difference,
     status::Message,
     validate::DOCKER_LABEL,
 };
-use store::Store;
+use store::{Owner, Store};
 
 use crate::{
     access::{Person, roles},
@@ -42,6 +44,32 @@ pub(crate) fn shown_to(store: &Store, identity: &Identity, mut response: Respons
             }
             Response::Services(rows)
         }
+        Response::Stacks(mut views) if matches!(identity, Identity::Deployer { .. }) => {
+            for details in views.iter_mut().filter_map(|view| view.details.as_mut()) {
+                (details.services, details.drift) =
+                    (details.services.drain(..).map(narrowed).collect(), None);
+            }
+            Response::Stacks(views)
+        }
+        // A token that may deploy a stack may also compare it.
+        plan @ Response::StackPlan(_) if matches!(identity, Identity::Deployer { .. }) => plan,
+        Response::Stacks(mut views) => {
+            for details in views.iter_mut().filter_map(|view| view.details.as_mut()) {
+                for view in details.services.iter_mut().filter(|view| !person.may_change(&view.service)) {
+                    view.service = without_values(view.service.clone());
+                }
+                details
+                    .drift
+                    .iter_mut()
+                    .flatten()
+                    .for_each(|difference| conceal_difference(&person, difference));
+            }
+            Response::Stacks(views)
+        }
+        Response::StackPlan(mut plan) => {
+            plan.differences.iter_mut().for_each(|difference| conceal_difference(&person, difference));
+            Response::StackPlan(plan)
+        }
         Response::Crons(mut crons) => {
             let others = crons.iter_mut().filter(|cron| !person.may_change_cron(cron));
             others.for_each(conceal_cron);
@@ -51,7 +79,10 @@ pub(crate) fn shown_to(store: &Store, identity: &Identity, mut response: Respons
             Response::Item(Box::new(ItemView { value: None, hidden: true, ..*view }))
         }
         Response::Alerts(mut views) if !sees_all() => {
-            views.iter_mut().for_each(conceal_alert);
+            let is_own = |view: &AlertView| {
+                view.alert.spec.team.clone().is_some_and(|team| person.is(&UserRole::Team(team)))
+            };
+            views.iter_mut().filter(|view| !is_own(view)).for_each(conceal_alert);
             Response::Alerts(views)
         }
         Response::LoginMethods(mut views) if !sees_all() => {
@@ -69,6 +100,29 @@ pub(crate) fn explained_to(store: &Store, identity: &Identity, of: &str, sentenc
     let roles = roles(store, identity).unwrap_or_default();
     if let Some(redactor) = Redactor::of(&Person { store, identity, roles: &roles }) {
         redactor.explanation(of, sentences);
+    }
+}
+
+/// The state of a stack's deployment, as an identity may read it.
+pub(crate) fn stack_explained_to(store: &Store, identity: &Identity, stack: &str, state: Message) -> Message {
+    let roles = roles(store, identity).unwrap_or_default();
+    let person = Person { store, identity, roles: &roles };
+    if Redactor::of(&person).is_none() || person.reads_stack(stack) {
+        state
+    } else {
+        message!(OfOtherTeam { name: stack })
+    }
+}
+
+fn conceal_difference(person: &Person<'_>, Difference { specs, crons, .. }: &mut Difference) {
+    if let Some((live, wanted)) = specs.as_mut().filter(|(live, _)| !person.may_change_owned(Owner::of(live)))
+    {
+        [live, wanted].into_iter().for_each(conceal_spec);
+    }
+    if let Some((live, wanted)) = crons
+        && !person.may_change_owned(Owner::of_cron(live.as_ref().unwrap_or(wanted)))
+    {
+        live.iter_mut().chain([wanted]).for_each(|cron| conceal_spec(&mut Arc::make_mut(cron).job));
     }
 }
 
@@ -104,7 +158,7 @@ fn conceal_spec(spec: &mut Arc<ServiceSpec>) {
         let spec = Arc::make_mut(spec);
         conceal(&mut spec.template.container);
         // Earlier builds kept the values in the one, and guesses can be tested against the other.
-        spec.labels.retain(|key, _| key != DOCKER_LABEL && key != model::stack::DIGEST);
+        spec.labels.retain(|key, _| key != DOCKER_LABEL && key != model::legacy::STACK_DIGEST);
     }
 }
 

@@ -30,6 +30,7 @@ use crate::{
     views::{
         hidden::{explained_to, shown_to},
         policies::{against_policies, policy_check, policy_waiting},
+        stacks::{explain_stack, stack_views},
         unprotected::{explain_missing_backups, volumes_without_backup},
     },
 };
@@ -56,6 +57,7 @@ pub struct Listing {
 pub(crate) enum Question {
     Services,
     Service(Reference),
+    Stacks(Option<String>),
     Tasks(TaskFilter),
     Nodes,
     Node(Reference),
@@ -86,6 +88,12 @@ impl Listing {
             Question::Service(reference) => {
                 Response::Service(Box::new(self.service_view(store.resolve_service(reference)?)))
             }
+            Question::Stacks(name) => Response::Stacks(stack_views(
+                store,
+                name.as_deref(),
+                || self.service_rows(),
+                |it| self.service_view(it),
+            )?),
             Question::Tasks(filter) => Response::Tasks(self.task_rows(filter)?),
             Question::Nodes => Response::Nodes(store.nodes().map(|node| self.node_view(node)).collect()),
             Question::Node(reference) => {
@@ -121,6 +129,7 @@ impl Listing {
                 sentences.extend_from_slice(failed);
                 sentences.extend(explain_missing_backups(store, reference));
                 explained_to(store, &self.identity, reference, &mut sentences);
+                sentences.extend(explain_stack(store, &self.identity, reference, |it| self.service_view(it)));
                 Response::Explanation(sentences)
             }
         };
@@ -133,7 +142,7 @@ impl Listing {
 
     fn service_rows(&self) -> impl Iterator<Item = ServiceRow> {
         let (store, down) = (&self.store, self.down_nodes());
-        let nodes = store.nodes().map(|node| self.task_node(node));
+        let nodes = store.nodes().map(|node| control::task_node(&self.store, node));
         let troubled = nodes.filter(|node| {
             node.state == NodeState::Down || node.engine_down || node.engine_lost || node.frozen
         });
@@ -171,29 +180,16 @@ impl Listing {
         self.store.nodes().filter(|node| !node.has_current_reports()).map(|node| (node.id, node)).collect()
     }
 
-    fn task_node(&self, node: &Node) -> TaskNode {
-        TaskNode {
-            id: node.id,
-            name: node.facts.hostname.clone(),
-            state: node.state,
-            engine_lost: node.facts.engine_lost,
-            engine_down: !node.facts.engine_ok,
-            class: node.spec.class,
-            frozen: self.store.freeze_of(node.id, self.store.time()).is_some(),
-        }
-    }
-
     fn service_view(&self, service: &Service) -> ServiceView {
         let tasks: Vec<Task> = self.store.tasks_of_service(service.id).cloned().collect();
-        let counts = |task: &&Task| task.is_active() || control::is_given_up(&self.store, service, task);
-        let active = self.store.replicas_of_service(service.id).filter(counts).count();
+
         let nodes: BTreeSet<_> = tasks.iter().filter_map(|task| task.node).collect();
         let nodes = || nodes.iter().filter_map(|id| self.store.node(*id));
         let down = nodes().filter(|node| !node.has_current_reports()).map(|node| (node.id, node)).collect();
         let counts = self.counts(service, &down);
         let view = ServiceView {
-            nodes: nodes().map(|node| self.task_node(node)).collect(),
-            wanted: Some(wanted(&self.store, service, to_u32(active))),
+            nodes: nodes().map(|node| control::task_node(&self.store, node)).collect(),
+            wanted: Some(control::wanted_tasks(&self.store, service)),
             service: service.clone(),
             tasks,
             conditions: Conditions::default(),
@@ -228,7 +224,7 @@ impl Listing {
         Counts {
             healthy,
             running,
-            wanted: wanted(&self.store, service, active).saturating_sub(done),
+            wanted: control::wanted_beside(&self.store, service, active).saturating_sub(done),
             completed,
         }
     }
@@ -286,18 +282,5 @@ impl Listing {
             reserved: self.store.reserved_on(node.id),
             outdated: self.store.has_outdated_agent(node),
         }
-    }
-}
-
-fn wanted(store: &Store, service: &Service, active: u32) -> u32 {
-    match service.spec.mode {
-        _ if service.job.is_some() => active,
-        _ if service.removing => 0,
-        Mode::Replicated(count) => count,
-        // Until its first tasks are made, none of none would count as all.
-        Mode::Global if store.tasks_of_service(service.id).next().is_none() => to_u32(
-            store.nodes().filter(|node| control::wants_global(&service.spec.template, node, false)).count(),
-        ),
-        Mode::Global => active,
     }
 }

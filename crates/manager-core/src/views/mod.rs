@@ -5,4 +5,5 @@ pub(crate) mod hidden;
 pub(crate) mod listing;
 pub(crate) mod policies;
 pub(crate) mod redact;
+mod stacks;
 pub(crate) mod unprotected;

@@ -1,6 +1,6 @@
 //! Whose a volume is gets noted before the declaration that brings it: a volume outlives its service, and stays its team's.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use model::{
     access::share::{Resource, ResourceKind},
@@ -23,7 +23,7 @@ pub(crate) fn note_owners(store: &Store, effects: &mut Effects, command: &Comman
         Cow::Owned(ServiceSpec { name: spec.name.clone(), ..(*spec.job).clone() })
     };
     let declared = |service: &Service| Cow::Owned((*service.spec).clone());
-    let spec = match command {
+    let specs = command.parts().filter_map(|part| match part {
         Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => {
             Some(Cow::Borrowed(&**spec))
         }
@@ -31,10 +31,11 @@ pub(crate) fn note_owners(store: &Store, effects: &mut Effects, command: &Comman
         Command::RemoveService { id } => store.service(*id).map(declared),
         Command::RemoveCron { id } => store.cron(*id).map(|cron| of_cron(&cron.spec)),
         _ => None,
-    };
-    let Some(spec) = spec else { return };
-    let new = store.new_volumes(&spec);
-    for name in surplus_volumes(store, &spec, new.len()) {
+    });
+    let (specs, mut seen) = (Vec::from_iter(specs), BTreeSet::new());
+    let new = specs.iter().flat_map(|spec| store.new_volumes(spec));
+    let new = Vec::from_iter(new.filter(|volume| seen.insert(volume.name.clone())));
+    for name in surplus_volumes(store, &specs, new.len()) {
         let purpose = Purpose::Forget(Resource::new(ResourceKind::Volume, &name));
         effects.propose_own(Command::delete(ObjectKind::Volume, name), purpose);
     }
@@ -47,7 +48,7 @@ pub(crate) fn note_owners(store: &Store, effects: &mut Effects, command: &Comman
 
 /// Those to forget so that there is room for `more` volumes of a declaration. Each review stack
 /// leaves some of which there is neither data nor a snapshot.
-fn surplus_volumes(store: &Store, spec: &ServiceSpec, more: usize) -> Vec<String> {
+fn surplus_volumes(store: &Store, specs: &[Cow<'_, ServiceSpec>], more: usize) -> Vec<String> {
     let Some(cluster) = store.cluster().filter(|_| more > 0) else { return Vec::new() };
     let may_hide_some = |node: &Node| !node.facts.lists_all_volumes();
     if store.nodes().any(may_hide_some) {
@@ -55,7 +56,7 @@ fn surplus_volumes(store: &Store, spec: &ServiceSpec, more: usize) -> Vec<String
     }
     let is_unused = |volume: &&VolumeSpec| {
         (volume.backup.is_none() && !volume.may_have_snapshots())
-            && !spec.template.container.has_volume(&volume.name)
+            && !specs.iter().any(|spec| spec.template.container.has_volume(&volume.name))
             && store.may_forget_volume(&volume.name).is_ok()
     };
     let surplus = (cluster.volumes.len() + more).saturating_sub(MAX_VOLUMES - SPARE);

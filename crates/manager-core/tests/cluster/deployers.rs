@@ -31,6 +31,7 @@ fn grant(allow: &[DeployVerb]) -> DeployTokenSpec {
         service: "web".into(),
         image: "reg.example/web".into(),
         allow: allow.iter().copied().collect(),
+        ..DeployTokenSpec::default()
     }
 }
 
@@ -71,7 +72,7 @@ fn deploy(service: &str, image: &str, note: ReleaseNote) -> Request {
 }
 
 fn watch() -> Request {
-    Request::Watch { after: None, until: None }
+    Request::Watch { after: None, until: None, stack: None }
 }
 
 fn logs(of: &str) -> Request {

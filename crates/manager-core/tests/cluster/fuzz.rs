@@ -241,6 +241,7 @@ fn fuzz_requests() {
                 service: "web".into(),
                 image: "app".into(),
                 allow: DeployVerb::ALL.into(),
+                ..DeployTokenSpec::default()
             }),
             ttl: std::time::Duration::from_secs(60),
             digest: TokenDigest([7; 32]),

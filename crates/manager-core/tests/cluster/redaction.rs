@@ -180,7 +180,7 @@ fn other_teams_read_no_planted_password() {
             let response = format!("{:?}", world.insist(reader.clone(), request.clone()).expect("readable"));
             assert_eq!(response.contains(PASSWORD), is_owner, "{reader}, {request:?}: {response}");
         }
-        let watch = Request::Watch { after: Some(Default::default()), until: None };
+        let watch = Request::Watch { after: Some(Default::default()), until: None, stack: None };
         let watch = world.ask(ONE, reader.clone(), None, watch);
         world.until("the events arrive", |world| world.replies.get(&watch).is_some_and(|it| it.len() > 1));
         let events = format!("{:?}", world.replies[&watch]);

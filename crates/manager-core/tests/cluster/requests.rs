@@ -212,7 +212,7 @@ fn an_invalid_declaration_is_refused_with_every_problem() {
 #[test]
 fn a_watch_sees_every_event_once_and_in_order() {
     let mut world = World::new(8);
-    let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: None });
+    let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: None, stack: None });
     world.until("it began", |world| world.answer(watch).is_some());
     let before = world.store(ONE).revision();
     for name in ["a", "b", "c"] {
@@ -241,7 +241,7 @@ fn a_watch_with_an_end_tells_exactly_what_happened_up_to_it() {
     world.create("b", 1);
     let told = |world: &mut World, until| {
         let after = Some(model::event::Revision::default());
-        let watch = world.ask(ONE, admin(), None, Request::Watch { after, until: Some(until) });
+        let watch = world.ask(ONE, admin(), None, Request::Watch { after, until: Some(until), stack: None });
         world.until("it ends", |world| {
             let end = |reply: &Result<model::request::Reply, _>| {
                 matches!(reply.as_ref().map(|reply| &reply.response), Ok(Response::EventsEnd))
@@ -259,7 +259,7 @@ fn a_watch_with_an_end_tells_exactly_what_happened_up_to_it() {
     // One that ends in the future waits for it.
     world.run_for(Duration::from_secs(1));
     let next = world.store(ONE).applied() + 1;
-    let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: Some(next) });
+    let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: Some(next), stack: None });
     world.run_for(Duration::from_millis(50));
     assert_eq!(world.replies[&watch].len(), 1, "the beginning, and no end");
     world.create("c", 1);
@@ -269,7 +269,7 @@ fn a_watch_with_an_end_tells_exactly_what_happened_up_to_it() {
 #[test]
 fn many_watches_hear_of_a_change_after_its_client_and_of_several_at_once() {
     let mut world = World::new(8);
-    let watch = |_| world.ask(ONE, admin(), None, Request::Watch { after: None, until: None });
+    let watch = |_| world.ask(ONE, admin(), None, Request::Watch { after: None, until: None, stack: None });
     let watches: Vec<u64> = (0..1_000).map(watch).collect();
     world.run_for(Duration::from_secs(1));
     let before = world.store(ONE).revision();
@@ -697,7 +697,7 @@ fn ages_are_told_as_of_now_although_nothing_is_logged_meanwhile() {
 #[test]
 fn a_watch_ends_when_its_manager_is_cut_off() {
     let mut world = World::of_three(77);
-    let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: None });
+    let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: None, stack: None });
     world.run_for(Duration::from_secs(10));
     assert!(world.replies[&watch].iter().all(Result::is_ok));
     world.cut.insert(ONE);

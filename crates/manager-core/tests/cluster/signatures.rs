@@ -425,8 +425,13 @@ fn a_pipeline_knows_its_signed_tag_again() {
     let mut world = site(good);
     create(&mut world, TAG).expect("signed");
     let (name, allow) = ("ci".to_owned(), DeployVerb::ALL.into_iter().collect());
-    let spec =
-        DeployTokenSpec { name: name.clone(), service: "web".into(), image: "reg.example/app".into(), allow };
+    let spec = DeployTokenSpec {
+        name: name.clone(),
+        service: "web".into(),
+        image: "reg.example/app".into(),
+        allow,
+        ..DeployTokenSpec::default()
+    };
     let (ttl, digest) = (Duration::from_secs(3_600), TokenDigest([7; 32]));
     let made = world.admin(Request::put(Object::DeployToken { spec: Box::new(spec), ttl, digest }));
     let Response::Changed { answer: Answer::DeployToken { id, .. }, .. } = made else { panic!("{made:?}") };

@@ -118,7 +118,7 @@ fn certificates_of_users_name_them_and_only_admins_and_they_themselves_get_one()
 fn a_watch_ends_with_the_user_and_goes_on_through_a_change_of_roles() {
     let mut world = World::of_three(3);
     let ann = create(&mut world, "ann", &["operator"]);
-    let watch = || Request::Watch { after: None, until: None };
+    let watch = || Request::Watch { after: None, until: None, stack: None };
     let leader = world.leader().expect("a leader");
     let follower = world.hosts.keys().copied().find(|id| *id != leader).expect("a follower");
     world.until("all know ann", |world| world.running().all(|(id, _)| world.store(id).users().len() == 1));
@@ -221,7 +221,7 @@ fn with_password(name: &str, force: u64) -> ServiceSpec {
     let mut spec = spec(name, 1);
     spec.template.force = force;
     spec.template.container.env = [("DB_PASSWORD".into(), "hunter2".into())].into();
-    for label in [model::stack::DIGEST, model::validate::DOCKER_LABEL] {
+    for label in [model::legacy::STACK_DIGEST, model::validate::DOCKER_LABEL] {
         spec.labels.insert(label.into(), "made of hunter2".into());
     }
     let options =
@@ -287,7 +287,10 @@ fn what_a_probe_has_printed_is_shown_to_those_who_may_read_the_logs() {
     let node = world.join_node();
     let watch = |world: &mut World, name, role| {
         let identity = create(world, name, &[role]);
-        (world.ask(ONE, identity.clone(), None, Request::Watch { after: None, until: None }), identity)
+        (
+            world.ask(ONE, identity.clone(), None, Request::Watch { after: None, until: None, stack: None }),
+            identity,
+        )
     };
     let readers = [("ann", "team:shop", true), ("vic", "viewer", true), ("eve", "team:mal", false)];
     let readers = readers.map(|(name, role, sees)| (watch(&mut world, name, role), sees));
@@ -347,7 +350,7 @@ fn a_beamline_reads_no_probe_of_a_service_that_runs_nowhere() {
 fn another_admin_revokes_the_certificate_of_init_with_its_streams_and_renewals() {
     let mut world = World::new(10);
     let init = Identity::init_admin();
-    let watch = world.ask(ONE, init.clone(), None, Request::Watch { after: None, until: None });
+    let watch = world.ask(ONE, init.clone(), None, Request::Watch { after: None, until: None, stack: None });
     let own =
         world.insist(init.clone(), Request::RevokeInitCertificate).expect_err("it would lock itself out");
     assert_eq!(own.code, ErrorCode::Conflict);

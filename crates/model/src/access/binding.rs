@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Scope;
 use crate::{
     access::{
         deployer::{DeployToken, DeployTokenSpec, DeployVerb, TokenDigest, granted},
@@ -44,7 +45,7 @@ pub enum RefType {
 
 display_as_stored!(RefType);
 
-/// What an admin grants.
+/// What a deploy binding allows, and to which jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -57,6 +58,12 @@ pub struct BindingSpec {
     pub image: String,
     /// What a job may do.
     pub allow: BTreeSet<DeployVerb>,
+    /// A whole stack, in place of `service` and `image`. The stack need not exist yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
+    /// The team that manages this grant, and whose rights limit it; absent: only admins manage it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<Scope>,
     /// The issuer's name.
     pub issuer: String,
     /// The project's number: names can be given to another project.
@@ -283,6 +290,8 @@ impl BindingSpec {
             service: self.service.clone(),
             image: self.image.clone(),
             allow: self.allow.clone(),
+            stack: self.stack.clone(),
+            team: self.team.clone(),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Deploy tokens: what lets a pipeline bring a new image of one service, and nothing else (invariant I21).
+//! Deploy tokens: what lets a pipeline deploy a new image of one service, or the Compose files of one stack, and
+//! nothing else (invariant I21).
 //!
 //! A token names the service, the repository of its images and what its bearer may do. The text of a token is put together
 //! by whoever makes it; managers keep a digest, which lets nobody in. What is decided here looks at declarations alone, so
@@ -8,6 +9,8 @@ use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::{Label, Scope};
+use crate::stack::{NAMESPACE, is_of};
 use crate::{
     access::identity::Identity, id::DeployTokenId, problems::Problems, registry::ImageName,
     service::ServiceSpec, text, time::ClusterTime,
@@ -73,7 +76,7 @@ impl fmt::Debug for TokenDigest {
     }
 }
 
-/// What an admin grants.
+/// What a deploy token allows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -86,13 +89,22 @@ pub struct DeployTokenSpec {
     pub image: String,
     /// What the bearer may do.
     pub allow: BTreeSet<DeployVerb>,
+    /// A whole stack, in place of `service` and `image`. The stack need not exist yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
+    /// The team that manages this grant, and whose rights limit it; absent: only admins manage it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<Scope>,
 }
 
 /// What it grants, in words.
 impl fmt::Display for DeployTokenSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { service, image, .. } = self;
-        write!(f, "{} of service \"{service}\" with images of {image}", self.verbs())
+        let Self { service, image, stack, .. } = self;
+        match stack {
+            Some(stack) => write!(f, "{} of stack \"{stack}\"", self.verbs()),
+            None => write!(f, "{} of service \"{service}\" with images of {image}", self.verbs()),
+        }
     }
 }
 
@@ -153,10 +165,28 @@ pub struct DeployTokenView {
 }
 
 impl DeployTokenSpec {
+    /// Whether the token is for this service.
+    pub fn covers(&self, service: &ServiceSpec) -> bool {
+        let is_named =
+            self.stack.as_ref().map_or(service.name == self.service, |stack| is_of(stack, &service.labels));
+        is_named && self.team.as_ref().is_none_or(|team| team.covers(&service.name, &service.labels))
+    }
+
+    /// The team with whose rights a stack's token deploys. A stack that belongs to no team is a team of its own.
+    pub fn acting_team(&self) -> Option<Scope> {
+        let stack = Label { key: NAMESPACE.to_owned(), value: self.stack.clone()? };
+        Some(self.team.clone().unwrap_or(Scope::Label(stack)))
+    }
+
+    /// The service or stack, for tables.
+    pub fn subject(&self) -> String {
+        self.stack.as_ref().map_or_else(|| self.service.clone(), |stack| format!("stack {stack}"))
+    }
+
     /// Whether an image is of the token's repository, however it is named there.
     pub fn holds(&self, image: &str) -> bool {
         let of = |image| ImageName::parse(image).map(|name| (name.host, name.repository()));
-        of(image).is_some() && of(image) == of(&self.image)
+        self.stack.is_some() || (of(image).is_some() && of(image) == of(&self.image))
     }
 
     /// Whether the bearer may bring an image: of the repository, by digest or by a tag that names a version.
@@ -172,7 +202,7 @@ impl DeployTokenSpec {
             Some(name) if names_a_version(name.reference) => Ok(()),
             _ => Err(format!(
                 "{image} may mean another image tomorrow: name it by its digest ({}@sha256:…) or by the tag of a version",
-                self.image
+                text::split_tag(image).0
             )),
         }
     }
@@ -229,12 +259,19 @@ pub fn beyond_image_on_return(old: &ServiceSpec, to: &ServiceSpec) -> Vec<&'stat
 /// What a deploy token or binding allows.
 pub(crate) fn granted(problems: &mut Problems, spec: &DeployTokenSpec) {
     problems.judge("name", text::dns_label(&spec.name));
-    problems.judge("service", text::object_name(&spec.service));
-    problems.judge("image", text::image(&spec.image));
-    let whole = spec.image.contains('@') || spec.image.starts_with("sha256:");
-    problems.ensure(!whole && text::split_tag(&spec.image).1.is_none(), "image", || {
-        "write a repository, without tag and digest, such as registry.example/ispyb".into()
-    });
+    if let Some(stack) = &spec.stack {
+        problems.judge("stack", text::object_name(stack));
+        problems.ensure(spec.service.is_empty() && spec.image.is_empty(), "stack", || {
+            "name either a stack, or a service and its images".into()
+        });
+    } else {
+        problems.judge("service", text::object_name(&spec.service));
+        problems.judge("image", text::image(&spec.image));
+        let whole = spec.image.contains('@') || spec.image.starts_with("sha256:");
+        problems.ensure(!whole && text::split_tag(&spec.image).1.is_none(), "image", || {
+            "write a repository, without tag and digest, such as registry.example/ispyb".into()
+        });
+    }
     problems.ensure(!spec.allow.is_empty(), "allow", || "it would let nobody do anything".into());
 }
 
@@ -249,6 +286,7 @@ mod tests {
             service: "ispyb".into(),
             image: "registry.example/mx/ispyb".into(),
             allow: DeployVerb::ALL.into(),
+            ..DeployTokenSpec::default()
         }
     }
 

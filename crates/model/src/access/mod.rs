@@ -63,8 +63,13 @@ pub struct Label {
     pub value: String,
 }
 
-/// Which services are a team's.
+/// Which services are a team's. In text `SERVICE` or `LABEL=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "Team", from = "String", into = "String")
+)]
 pub enum Scope {
     /// The service (or the cron, with its jobs) of exactly this name.
     Name(String),
@@ -159,6 +164,19 @@ impl FromStr for UserRole {
 }
 
 stored_as_text!(UserRole);
+
+impl FromStr for Scope {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match format!("team:{}", text.strip_prefix("team:").unwrap_or(text)).parse() {
+            Ok(UserRole::Team(scope)) => Ok(scope),
+            _ => Err("write a team as LABEL=VALUE or SERVICE, as in its role".to_owned()),
+        }
+    }
+}
+
+stored_as_text!(Scope);
 
 /// What an admin declares of a new user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -83,6 +83,8 @@ pub fn about(request: &Request) -> Option<About> {
             // What is no name may be a password that was typed too early.
             About::new("log in", "user", user_name(&login.method, user).unwrap_or_default())
         }
+        Request::Stack(request) if request.dry_run => return None,
+        Request::Stack(request) => About::new(request.action.verb(), "stack", &request.name),
         reads!() | Request::Preview(_) => return None,
     })
 }

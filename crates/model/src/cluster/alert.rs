@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Scope;
 use crate::{
     access::hidden::HIDDEN,
     cluster::declared::{Declaration, Declared, Unit},
@@ -18,7 +19,7 @@ use crate::{
 /// The verb of the record that somebody has had a test sent.
 pub const TEST: &str = "test";
 /// Alerts of a cluster at most.
-pub const MAX_ALERTS: usize = 16;
+pub const MAX_ALERTS: usize = 128;
 /// Causes that are remembered of one alert, and named in one message; more are told as a number.
 pub const MAX_TOLD: usize = 64;
 /// Addresses of one mail.
@@ -53,7 +54,7 @@ pub enum MailSecurity {
     Insecure,
 }
 
-/// What an admin declares.
+/// Where alerts are sent, and about what.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -80,6 +81,9 @@ pub struct AlertSpec {
     pub about: Vec<String>,
     /// How long something has to last until it is told, and to be well until that is.
     pub after: Duration,
+    /// The team that manages this alert, which then reports only on that team's objects; absent: only admins manage it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<Scope>,
 }
 
 impl Default for AlertSpec {
@@ -96,6 +100,7 @@ impl Default for AlertSpec {
             about: Vec::new(),
             // Longer than a replica takes to be replaced elsewhere.
             after: Duration::from_secs(30),
+            team: None,
         }
     }
 }

@@ -8,6 +8,7 @@ use super::{
     declared::{Declaration, Unit},
     sealed::Clear,
 };
+use crate::access::Scope;
 use crate::{
     access::{
         UserSpec,
@@ -112,6 +113,26 @@ macro_rules! define_kinds {
         }
 
         impl Object {
+/// The team that manages a deploy token, deploy binding or alert.
+pub fn team(&self) -> Option<&Scope> {
+    match self {
+        Self::DeployToken { spec, .. } => spec.team.as_ref(),
+        Self::DeployBinding(spec) => spec.team.as_ref(),
+        Self::Alert(spec) => spec.team.as_ref(),
+        _ => None,
+    }
+}
+
+/// The field of [`team`](Self::team); `None` for other kinds.
+pub fn team_mut(&mut self) -> Option<&mut Option<Scope>> {
+    match self {
+        Self::DeployToken { spec, .. } => Some(&mut spec.team),
+        Self::DeployBinding(spec) => Some(&mut spec.team),
+        Self::Alert(spec) => Some(&mut spec.team),
+        _ => None,
+    }
+}
+
             /// The declaration of a plain kind.
             fn declaration(&self) -> Option<&dyn Declaration> {
                 match self {

@@ -34,6 +34,7 @@ use crate::{
         cron::CronSpec,
         item::{ItemKind, ItemSpec, NewVersion},
     },
+    stack::StackChange,
     status::Message,
     time::ClusterTime,
     traffic::{acme::Certificate, network::NetworkSpec},
@@ -531,6 +532,9 @@ pub enum Command {
         /// Services, by name, that keep their version.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         except: Vec<String>,
+        /// Crons, by name, that keep their version.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        except_crons: Vec<String>,
         /// Services, by name, whose way back leads past a release that is not done
         /// ([`ReleaseNote::skips_unfinished`]).
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -621,9 +625,20 @@ pub enum Command {
         /// It may.
         approved: bool,
     },
+    /// A step of a stack's deployment.
+    Stack(Box<StackChange>),
 }
 
 impl Command {
+    /// The steps of a stack's change, or else the command itself.
+    pub fn parts(&self) -> impl Iterator<Item = &Self> {
+        let (steps, own) = match self {
+            Self::Stack(change) => (&change.steps[..], None),
+            own => (&[][..], Some(own)),
+        };
+        steps.iter().map(|step| &step.command).chain(own)
+    }
+
     /// An object, whatever there is of its name.
     pub fn put(object: Object) -> Self {
         Self::Put { object, expected: None }
@@ -712,6 +727,11 @@ pub enum Answer {
         version: u64,
         /// By name.
         services: Vec<String>,
+    },
+    /// The deployment to wait for.
+    Stack {
+        /// The number of its revision.
+        revision: u64,
     },
 }
 

@@ -87,3 +87,19 @@ impl From<OldEntry> for Entry {
         Self { at, request, actor, command, origin, is_admitted: false }
     }
 }
+
+/// The prefix of the labels in which `orchctl` 0.3 and earlier recorded the deployments of stacks.
+pub const STACK_LABELS: &str = "orch.stack.";
+
+/// The label with a hash of the spec as it was deployed. Guesses of its values can be tested against it.
+pub const STACK_DIGEST: &str = "orch.stack.digest";
+
+/// The image that the Compose files had for a service of a stack that exists only as labels: that of the
+/// release which its last deployment made. A pipeline's later releases carry the same label.
+pub fn file_image(service: &crate::service::Service) -> &str {
+    const DEPLOYED: &str = "orch.stack.deployed";
+    let stamp = service.spec.labels.get(DEPLOYED);
+    let mut specs = service.releases.iter().map(|release| &release.spec);
+    let deployed = specs.find(|spec| stamp.is_some() && spec.labels.get(DEPLOYED) == stamp);
+    &deployed.unwrap_or(&service.spec).template.container.image
+}

@@ -27,6 +27,7 @@ use crate::{
     policy::{Policy, Refusal},
     registry::LoginKind,
     service::{Service, Slot, cron::Cron, item::ItemSpec, task::Task},
+    stack::{StackPlan, StackView},
     status::{Conditions, Message, ObjectRef},
     time::ClusterTime,
     traffic::{Traffic, acme::AcmeView, network::Network, route::IngressPort},
@@ -532,6 +533,10 @@ pub enum Response {
     Explanation(#[serde(with = "crate::status::wire::texts")] Vec<Message>),
     /// What a change would do.
     Preview(Preview),
+    /// Stacks.
+    Stacks(Vec<StackView>),
+    /// What the deployment of a stack would do.
+    StackPlan(Box<StackPlan>),
     /// The next events of a watch, in order, without a gap.
     Events(Vec<Event>),
     /// The watch cannot go on from where it was (the history is bounded): read the state again, then watch from here.
@@ -612,7 +617,7 @@ hold! {
     Registries [] Vec<RegistryView>, Service [*] ServiceView, Services [] Vec<ServiceRow>,
     Status [*] ClusterStatus, Tasks [] Vec<TaskRow>, Tokens [] Vec<Token>,
     Traffic [*] Traffic, Users [] Vec<User>, Verdict [] Verdict, Volumes [] Vec<Volume>,
-    Whoami [*] Whoami,
+    StackPlan [*] StackPlan, Stacks [] Vec<StackView>, Whoami [*] Whoami,
 }
 
 impl Response {

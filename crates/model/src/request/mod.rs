@@ -35,6 +35,7 @@ use crate::{
     node::{Availability, Facts, NodeClass, NodeSpec, counted::Counts, session::LogOptions},
     policy::{Breach, PolicySpec},
     service::{ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion, item::ItemKind},
+    stack::StackRequest,
     traffic::Span,
     volume::Snapshot,
 };
@@ -92,6 +93,7 @@ macro_rules! reads {
     () => {
         Request::ListServices
             | Request::GetService(_)
+            | Request::GetStacks(_)
             | Request::ListTasks(_)
             | Request::List(_)
             | Request::CheckPolicies { .. }
@@ -175,6 +177,8 @@ pub enum Request {
     },
     /// Stop and forget.
     RemoveService(Reference),
+    /// Deploys, rolls back or removes a stack. Answered with the revision whose deployment has begun.
+    Stack(Box<StackRequest>),
     /// A change of a node.
     UpdateNode {
         /// Which.
@@ -360,6 +364,8 @@ pub enum Request {
     ListServices,
     /// One service, with its tasks.
     GetService(Reference),
+    /// One stack with its details, or all stacks.
+    GetStacks(Option<String>),
     /// Tasks.
     ListTasks(TaskFilter),
     /// All objects of a kind.
@@ -402,6 +408,9 @@ pub enum Request {
         /// End with [`Response::EventsEnd`] once all events up to this index of the log were sent; `None` = go on.
         #[serde(default)]
         until: Option<u64>,
+        /// Only the events of this stack and of its services. Other watches get no events of stacks.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        stack: Option<String>,
     },
     /// Logs of a service's or one task. Answered by one [`Response::LogPlan`]; the lines come on streams of their own.
     Logs {

@@ -118,6 +118,14 @@ pub fn log_name(file: &str) -> String {
 }
 
 impl ContainerSpec {
+    /// Takes over the digest and the signatures that the managers have added to the same image.
+    pub fn keep_signed_image(&mut self, before: &Self) {
+        if before.has_image(&self.image) {
+            self.image.clone_from(&before.image);
+            self.signatures.clone_from(&before.signatures);
+        }
+    }
+
     /// Whether it has the image that somebody names: the same text, or the tag that managers brought it by before they had its
     /// signatures.
     pub fn has_image(&self, name: &str) -> bool {

@@ -554,19 +554,11 @@ impl Service {
         })
     }
 
-    /// Kept releases after this one whose hook changed data for good, or may have, oldest first: a way back does not undo that.
+    /// Kept releases after this one that came with a migration, oldest first.
     fn migrations_after(&self, number: TemplateVersion) -> Vec<TemplateVersion> {
-        let migrates =
-            |release: &Release| release.spec.update.pre_deploy.as_ref().is_some_and(|hook| hook.migration);
-        // The first declaration is no rollout, and a way back runs no hook.
-        let ran = |release: &Release| {
-            release.number.0 > 1
-                && release.number > number
-                && release.returns_to.is_none()
-                && !release.hook_waits
-        };
-        let ran = self.releases.iter().filter(|release| ran(release) && migrates(release));
-        ran.map(|release| release.number).collect()
+        let migrated =
+            self.releases.iter().filter(|release| release.number > number && release.has_migrated());
+        migrated.map(|release| release.number).collect()
     }
 
     /// The hook that the tasks of a release in [`Slot::HOOK`] run.

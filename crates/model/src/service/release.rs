@@ -86,9 +86,24 @@ pub struct Release {
     /// It runs the image of the release before it, whatever the tag means by now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_image: bool,
+    /// The revision of its stack whose deployment made it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<u64>,
+    /// The same deployment has run a job that the service waits for. Such a job counts as a migration.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_migration: bool,
 }
 
 impl Release {
+    /// Whether a migration has run for this release, or may have. A rollback does not undo that.
+    pub fn has_migrated(&self) -> bool {
+        let has_hook = self.spec.update.pre_deploy.as_ref().is_some_and(|hook| hook.migration);
+        // The first release is no rollout, and a rollback runs no hook.
+        (self.follows_migration || (has_hook && !self.hook_waits))
+            && self.number.0 > 1
+            && self.returns_to.is_none()
+    }
+
     /// Where a port led before this release, if that gave it its target; else its target.
     pub fn target_before(&self, port: &IngressPort) -> u16 {
         // The port may have got another number or host since.

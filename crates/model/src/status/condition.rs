@@ -16,6 +16,8 @@ pub enum ConditionType {
     /// Fewer replicas of the service take requests than are wanted, or one has lost its connections to
     /// another service.
     Degraded,
+    /// The services and crons of the stack match its current revision.
+    Synced,
     /// A condition of a later release.
     #[serde(other)]
     Other,

@@ -23,6 +23,8 @@ pub enum SubjectKind {
     Alert,
     /// A named volume.
     Volume,
+    /// A stack.
+    Stack,
     /// Any other part of the cluster, such as its CA or a deploy token.
     #[default]
     #[serde(other)]

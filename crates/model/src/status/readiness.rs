@@ -23,6 +23,9 @@ impl Response {
             Self::Services(rows) => {
                 return rows.get(position).map(|row| row.conditions.clone()).unwrap_or_default();
             }
+            Self::Stacks(all) => {
+                return all.get(position).map(|stack| stack.conditions.clone()).unwrap_or_default();
+            }
             Self::Nodes(all) => all.get(position).map(node),
             Self::Tasks(all) => all.get(position).map(task),
             Self::Members(all) => all.get(position).map(manager),

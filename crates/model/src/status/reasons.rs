@@ -12,6 +12,7 @@ mod placement;
 mod requests;
 mod rollouts;
 mod services;
+mod stacks;
 mod tasks;
 mod traffic;
 mod volumes;
@@ -20,7 +21,7 @@ use std::{collections::BTreeMap, fmt};
 
 use self::{
     access::access, cluster::cluster, jobs::jobs, nodes::nodes, placement::placement, requests::requests,
-    rollouts::rollouts, services::services, tasks::tasks, traffic::traffic, volumes::volumes,
+    rollouts::rollouts, services::services, stacks::stacks, tasks::tasks, traffic::traffic, volumes::volumes,
 };
 use super::{
     message::Message,
@@ -89,7 +90,7 @@ macro_rules! define {
     };
 }
 
-requests! { [access cluster nodes services tasks placement rollouts jobs volumes traffic define] }
+requests! { [access cluster nodes services stacks tasks placement rollouts jobs volumes traffic define] }
 
 impl Reason {
     /// The name that the API shows as `reason`.

@@ -75,6 +75,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             reference(&mut problems, "service", service);
             problems.0.extend(validate_service(spec));
         }
+        Request::Stack(request) => problems.0.extend(super::stack::validate_stack(request)),
         Request::ScaleServices(scales) => problems.0.extend(validate_scale(scales)),
         Request::UpdateNode { node, change } => {
             reference(&mut problems, "node", node);
@@ -180,6 +181,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
         | Request::RemoveMember(_)
         | Request::Rebalance
         | Request::ListServices
+        | Request::GetStacks(_)
         | Request::List(_)
         | Request::ListNodes
         | Request::ListMembers

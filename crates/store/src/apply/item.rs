@@ -70,7 +70,7 @@ impl Writer<'_> {
         kind: ItemKind,
         name: &str,
         version: &NewVersion,
-        except: &[String],
+        (except, except_crons): (&[String], &[String]),
         skipping: &[String],
     ) -> Outcome {
         let mut item = (*self.item(kind, name)?).clone();
@@ -86,7 +86,7 @@ impl Writer<'_> {
         self.put_item(item);
         let what = message!(ItemVersionChanged { kind, name, old, version: version.number });
         let services = self.roll_services(kind, name, version.number, &what, except, skipping);
-        self.roll_crons(kind, name, version.number);
+        self.roll_crons(kind, name, version.number, except_crons);
         self.trim_item(kind, name);
         self.item_event(kind, name, ObjectChange::Updated, message!(ItemUpdated { version: version.number }));
         Ok(Answer::Item { version: version.number, services })
@@ -116,7 +116,8 @@ impl Writer<'_> {
             let item = self.item(kind, name)?;
             let number = mount.version.unwrap_or_default();
             let held = old.is_some_and(|old| mounts(old.containers(), kind, name).contains(&number));
-            if number != item.newest().number && !held {
+            let is_in_stack = || self.store.versions_in_stacks(kind, name).any(|it| it == number);
+            if number != item.newest().number && !held && !is_in_stack() {
                 return Err(Rejection::Conflict(message!(ItemChanged {
                     kind,
                     name,
@@ -190,9 +191,11 @@ impl Writer<'_> {
     }
 
     /// The runs that come after this have the new version.
-    fn roll_crons(&mut self, kind: ItemKind, name: &str, number: u64) {
-        let mounts =
-            |cron: &&Arc<Cron>| cron.spec.job.template.container.mounts_item(kind, name).next().is_some();
+    fn roll_crons(&mut self, kind: ItemKind, name: &str, number: u64, except: &[String]) {
+        let mounts = |cron: &&Arc<Cron>| {
+            !except.contains(&cron.spec.name)
+                && cron.spec.job.template.container.mounts_item(kind, name).next().is_some()
+        };
         let crons: Vec<Arc<Cron>> = self.store.crons.values().filter(mounts).cloned().collect();
         for old in crons {
             let job = old.spec.job.with_version(kind, name, number).into();

@@ -24,6 +24,7 @@ mod pipeline;
 mod release;
 mod restore;
 mod service;
+mod stack;
 mod user;
 mod volume_copy;
 
@@ -95,7 +96,10 @@ impl Store {
         let judged =
             self.welcome(&entry.actor).and_then(|()| self.within_scope(&entry.actor, &entry.command));
         let mut writer = Writer::new(self, entry);
-        let outcome = judged.and_then(|()| writer.command(&entry.command, &mut rejected));
+        let outcome = judged.and_then(|()| match &entry.command {
+            Command::Stack(change) => writer.change_stack(entry, change),
+            command => writer.command(command, &mut rejected),
+        });
         if outcome.is_ok() {
             writer.note_use();
         }
@@ -210,8 +214,8 @@ impl Writer<'_> {
             Command::BeginAudit => self.begin_audit(),
             Command::Audit(notes) => self.note_audit(notes),
             Command::CreateItem { spec, version } => self.create_item(spec, version),
-            Command::UpdateItem { kind, name, version, except, skipping } => {
-                self.update_item(*kind, name, version, except, skipping)
+            Command::UpdateItem { kind, name, version, except, except_crons, skipping } => {
+                self.update_item(*kind, name, version, (except, except_crons), skipping)
             }
             Command::RemoveItem { kind, name } => self.remove_item_of(*kind, name),
             Command::AddKey { id, fingerprint } => self.add_key(*id, *fingerprint),
@@ -235,6 +239,9 @@ impl Writer<'_> {
             Command::RemoveLoginMethod { name } => self.remove_login_method(name),
             Command::ChangeSession(change) => self.change_session(*change),
             Command::LogIn(proven) => self.log_in(proven),
+            Command::Stack(_) => {
+                Err(Rejection::Invalid(message!(InvalidValue { detail: "a step of a stack is no stack" })))
+            }
         }
     }
 }

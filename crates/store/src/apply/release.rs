@@ -18,7 +18,7 @@ use model::{
     status::Message,
 };
 
-use super::service::{note_former_ports, with_ports};
+use super::service::{fill_vacant, note_former_ports, with_ports};
 use crate::{requests::Outcome, resolve::missing, write::Writer};
 
 /// Bytes kept of what routers saw.
@@ -90,6 +90,24 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Restores a spec of a stack's earlier revision. `of`: the kept release with the same contents.
+    pub(super) fn restore_spec(
+        &mut self,
+        old: &Service,
+        spec: &Arc<ServiceSpec>,
+        of: Option<TemplateVersion>,
+        message: &Message,
+    ) -> Outcome {
+        self.unclaimed_ports(old.id, spec)?;
+        self.files_are_there(spec, Some(old))?;
+        let networks = self.attached(old.id, spec)?;
+        self.attach_all(networks);
+        let pin = of.and_then(|number| old.pins.get(&number).cloned());
+        let way = Return { spec: spec.clone(), of, pin, previous: None, left: ReleaseResult::RolledBack };
+        self.return_to(old, way, &ReleaseNote::default(), message);
+        Ok(self.answer(old.id))
+    }
+
     fn way_to(&self, old: &Service, number: TemplateVersion) -> Result<Return, Rejection> {
         let name = &old.spec.name;
         let Some((release, spec)) = old.release(number).zip(old.spec_back_to(number)) else {
@@ -124,6 +142,9 @@ impl Writer<'_> {
         let mut service = old.clone();
         service.spec = way.spec;
         service.previous = way.previous;
+        if service.spec.mode != old.spec.mode {
+            fill_vacant(&mut service, old.spec.mode);
+        }
         service.updated = self.at;
         let left = match &*note.paused_for {
             "" => message,
@@ -346,6 +367,8 @@ impl Writer<'_> {
             hook_waits: false,
             former_ports: Vec::new(),
             keeps_image: note.keeps_image,
+            deployment: None,
+            follows_migration: false,
         }));
         let most = service.spec.update.history.clamp(1, MAX_HISTORY) as usize;
         let surplus = service.releases.len().saturating_sub(most);

@@ -312,7 +312,7 @@ impl Writer<'_> {
 }
 
 /// More replicas get the lowest free numbers, and those that there are keep theirs.
-fn fill_vacant(service: &mut Service, before: Mode) {
+pub(super) fn fill_vacant(service: &mut Service, before: Mode) {
     let (Mode::Replicated(before), Mode::Replicated(now)) = (before, service.spec.mode) else { return };
     let more = now.saturating_sub(before) as usize;
     service.vacant.drain(..more.min(service.vacant.len()));

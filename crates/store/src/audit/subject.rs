@@ -6,6 +6,7 @@ use model::{
     command::Command,
     id::{CronId, MemberId, NetworkId, NodeId, ServiceId, TokenId, UserId},
     service::{ReleaseNote, item::ItemKind},
+    stack::Cause,
 };
 use serde::Serialize;
 
@@ -172,6 +173,15 @@ impl Subject {
             Command::ChangeSession(change) => subject(change.verb(), "session", Object::None, &"dashboard"),
             Command::LogIn(user) => {
                 subject("log in", "user", Object::UserNamed(user.name.clone()), &user.name)
+            }
+            Command::Stack(change) => {
+                let verb = match change.added.last()?.revision.cause {
+                    Cause::Files => "deploy",
+                    Cause::Rollback { .. } => "roll back",
+                    Cause::Removal => "remove",
+                    Cause::Adopted | Cause::Image { .. } => return None,
+                };
+                subject(verb, "stack", Object::None, &change.name)
             }
             // Its notes are the records.
             Command::Audit(_)

@@ -74,7 +74,7 @@ impl Writer<'_> {
                     ItemSpec { kind: ItemKind::Secret, name, labels: BTreeMap::new(), template: false };
                 self.create_item(&spec, first)?;
             }
-            Some(next) => drop(self.update_item(ItemKind::Secret, secret, next, &[], &[])?),
+            Some(next) => drop(self.update_item(ItemKind::Secret, secret, next, (&[], &[]), &[])?),
             None => {}
         }
         let mut cluster = (*self.cluster()?).clone();

@@ -30,6 +30,7 @@ fn create(id: u64, name: &str, expires: ClusterTime) -> Command {
         service: "web".into(),
         image: "reg.example/web".into(),
         allow: DeployVerb::ALL.into(),
+        ..DeployTokenSpec::default()
     };
     Command::CreateDeployToken { id: DeployTokenId(id), spec, digest: TokenDigest([7; 32]), expires }
 }

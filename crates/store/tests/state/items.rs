@@ -36,6 +36,7 @@ fn make(name: &str) -> Command {
 
 fn change(name: &str, number: u64, text: &str) -> Command {
     Command::UpdateItem {
+        except_crons: Vec::new(),
         kind: SECRET,
         name: name.into(),
         version: version(number, 1, text),
@@ -176,6 +177,7 @@ fn same_value_and_a_number_out_of_turn_change_nothing() {
     conflict(world.refused(change("db", 1, "other")), "meanwhile");
     conflict(world.refused(change("db", 3, "other")), "meanwhile");
     let other = Command::UpdateItem {
+        except_crons: Vec::new(),
         kind: SECRET,
         name: "db".into(),
         version: version(2, 7, "x"),

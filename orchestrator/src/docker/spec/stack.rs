@@ -5,9 +5,12 @@ use model::{
     registry::is_named,
     request::ApiError,
     service::{ImagePin, ServiceSpec},
-    stack::DIGEST,
+    stack::NAMESPACE,
     traffic::route::IngressPort,
 };
+
+/// The label that only `docker stack deploy` writes.
+const IMAGE: &str = "com.docker.stack.image";
 
 /// Takes out of `next` what only differs between the two clients, and returns a warning if its
 /// replicas or its update policy change all the same. `pin`: what the present image means. `given`:
@@ -22,9 +25,12 @@ pub fn after_orchctl(
     next: &mut ServiceSpec,
 ) -> Result<Option<String>, ApiError> {
     // `docker service update` keeps the labels that it finds.
-    let Some(digest) = present.labels.get(DIGEST).filter(|_| !next.labels.contains_key(DIGEST)) else {
+    if !present.labels.contains_key(NAMESPACE)
+        || present.labels.contains_key(IMAGE)
+        || !next.labels.contains_key(IMAGE)
+    {
         return Ok(None);
-    };
+    }
     let is_lost =
         |old: &&IngressPort| old.http.is_some() && !next.ports.iter().any(|new| new.http == old.http);
     if let Some(IngressPort { published, .. }) = present.ports.iter().find(is_lost) {
@@ -34,8 +40,6 @@ pub fn after_orchctl(
         );
         return Err(ApiError::malformed(message));
     }
-    // `orchctl stack drift` compares with it.
-    next.labels.insert(DIGEST.to_owned(), digest.clone());
 
     // Docker writes the digest behind the tag, which here is kept beside the declaration.
     let (tag, image) = (&present.template.container.image, &next.template.container.image);

@@ -396,18 +396,20 @@ fn lists_that_a_client_has_only_sorted_change_nothing() {
 #[test]
 fn a_stack_of_orchctl_keeps_its_routes_and_replicas_when_docker_deploys_it() {
     let mut present = ours();
-    present.labels.insert(model::stack::DIGEST.into(), "1".into());
+    present.labels.insert(model::stack::NAMESPACE.into(), "lab".into());
     let pin = model::service::ImagePin::Digest("web@sha256:11".into());
     let deployed = |image: &str, mut next: ServiceSpec| {
         next.template.container.image = image.into();
+        next.labels.insert("com.docker.stack.image".into(), image.into());
         stack::after_orchctl(&present, Some(&pin), &mut next)
-            .map(|warning| (next == present, warning.is_some()))
+            .map(|warning| (next.template == present.template, warning.is_some()))
     };
     assert_eq!(deployed("web:1@sha256:11", ours()), Ok((true, false)));
     assert_eq!(deployed("web:1@sha256:22", ours()), Ok((false, true)));
     let refusal = deployed("web:1", ServiceSpec { ports: Vec::new(), ..ours() }).expect_err("the route");
     assert!(refusal.message.as_str().contains("route on port 80"), "{refusal:?}");
-    deployed("web:1", ServiceSpec { ports: Vec::new(), ..present.clone() }).expect("by --publish-rm");
+    let mut updated = ServiceSpec { ports: Vec::new(), ..present.clone() };
+    stack::after_orchctl(&present, Some(&pin), &mut updated).expect("by --publish-rm");
 }
 
 #[test]

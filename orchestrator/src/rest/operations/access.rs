@@ -46,14 +46,14 @@ pub(super) async fn create_deploy_token(
     input: CreateDeployToken,
 ) -> Result<NewDeployToken, Refusal> {
     not_for_browsers(&caller)?;
-    let CreateDeployToken { name, service, image, allow, ttl } = input;
+    let CreateDeployToken { name, service, image, stack, team, allow, ttl } = input;
     let authority = caller.authority()?;
     let random = crate::entropy::bytes().map_err(|error| ApiError::internal(error.to_string()))?;
     // A repetition has another secret, so it must be refused and not get the first answer.
     caller.tell_apart(&random);
     let secret = DeploySecret::from_bytes(random);
     let allow = DeployVerb::with_implied(allow.as_deref().unwrap_or(&DEPLOY_VERBS));
-    let spec = Box::new(DeployTokenSpec { name, service, image, allow });
+    let spec = Box::new(DeployTokenSpec { name, service, image, allow, stack, team });
     let token = Object::DeployToken { spec, ttl: ttl.unwrap_or(DEPLOY_TOKEN_LIFE), digest: secret.digest() };
     let Response::Changed { answer: Answer::DeployToken { id, expires }, .. } =
         caller.ask(Request::put(token)).await?

@@ -163,7 +163,7 @@ fn asks(site: &Site<'_>, tally: &mut Tally) -> Result<()> {
         ("a node that reads another's logs", logs),
         ("a node that lists nodes", Request::ListNodes),
         ("a node that looks at a service", Request::GetService("shop".into())),
-        ("a node that watches events", Request::Watch { after: None, until: None }),
+        ("a node that watches events", Request::Watch { after: None, until: None, stack: None }),
         ("a node that reads the audit", Request::GetAudit { after: 0 }),
     ] {
         tally.tried(name, &site.ask(&client, &request)).saying(&["may only renew its own certificate"]);

@@ -85,6 +85,7 @@ impl Redactor<'_> {
         let name = &waiting.object.name;
         let is_readable = match waiting.object.kind {
             SubjectKind::Service | SubjectKind::Job => self.person.reads_logs(name),
+            SubjectKind::Stack => self.person.reads_stack(name),
             SubjectKind::Cron => self.owns_cron(name),
             SubjectKind::Volume => self.owns(ResourceKind::Volume, name),
             SubjectKind::Node if self.is_foreign_drain(name) => return waiting.why = message!(ForeignDrain),
@@ -103,6 +104,7 @@ impl Redactor<'_> {
                 Some(task) => person.reads_logs_of_task(task),
                 None => person.reads_logs(&service.to_string()),
             },
+            EventKind::Stack { name, .. } => person.reads_stack(name),
             EventKind::Rollout { service, .. } => person.reads_logs(&service.to_string()),
             // The state machine composes all but those of rollbacks from names and numbers.
             EventKind::Service { id, change, .. } => {

@@ -17,7 +17,7 @@ use model::{
     },
     request::{ItemView, NodeView, Response},
     service::Service,
-    stack,
+    stack::{self, Difference, StackDetails, StackView},
 };
 
 use store::Owner;
@@ -53,7 +53,8 @@ impl<'a> Redactor<'a> {
                 self.service(&mut view.service);
                 view.tasks.iter_mut().for_each(|task| self.task(task));
             }
-            Response::Tasks(rows) => rows.iter_mut().for_each(|row| self.task(&mut row.task)),
+            Response::Stacks(views) => views.iter_mut().for_each(|view| self.stack(view)),
+Response::Tasks(rows) => rows.iter_mut().for_each(|row| self.task(&mut row.task)),
             Response::Nodes(views) => views.iter_mut().for_each(node),
             Response::Node(view) => node(view),
             Response::Crons(crons) => {
@@ -114,7 +115,7 @@ impl<'a> Redactor<'a> {
             | Response::Token { .. }
             | Response::Joined { .. }
             | Response::Waits { .. }
-            | Response::Preview(_)
+            | Response::Preview(_) | Response::StackPlan(_)
             | Response::Backup(_)
             | Response::BackupEnd(_)
             | Response::LogPlan(_)
@@ -131,6 +132,31 @@ impl<'a> Redactor<'a> {
                 *service = self.service_declarations(service);
             }
             self.service_messages(service);
+        }
+    }
+
+    fn stack(&self, view: &mut StackView) {
+        if self.person.reads_stack(&view.name) {
+            return;
+        }
+        for deployment in &mut view.deployments {
+            messages::hide(&mut deployment.message);
+            deployment.warnings.clear();
+        }
+        let Some(StackDetails { services, drift, .. }) = &mut view.details else { return };
+        let is_shown = |owner: Owner<'_>| self.person.may_change_owned(owner) || self.person.views(owner);
+        let is_readable = |Difference { specs, crons, .. }: &Difference| {
+            specs.iter().flat_map(|(live, wanted)| [live, wanted]).all(|spec| is_shown(Owner::of(spec)))
+                && crons
+                    .iter()
+                    .flat_map(|(live, wanted)| live.iter().chain([wanted]))
+                    .all(|cron| is_shown(Owner::of_cron(cron)))
+        };
+        let may_compare = services.iter().all(|view| is_shown(Owner::of(&view.service.spec)));
+        drift.take_if(|drift| !may_compare || !drift.iter().all(is_readable));
+        for view in services {
+            self.service(&mut view.service);
+            view.tasks.iter_mut().for_each(|task| self.task(task));
         }
     }
 
@@ -152,8 +178,7 @@ impl<'a> Redactor<'a> {
     /// The labels that name an object's team and stack.
     fn labels(&self, labels: &Labels) -> Labels {
         let is_public = |(key, value): &(&String, &String)| {
-            [stack::NAMESPACE, stack::DEPLOYED].contains(&key.as_str())
-                || self.team_labels.contains(&(key.as_str(), value.as_str()))
+            *key == stack::NAMESPACE || self.team_labels.contains(&(key.as_str(), value.as_str()))
         };
         labels.iter().filter(is_public).map(|(key, value)| (key.clone(), value.clone())).collect()
     }

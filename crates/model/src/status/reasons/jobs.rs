@@ -32,9 +32,6 @@ macro_rules! jobs { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next! {
         "{active} slots of job \"{name}\" run, which is all that may";
     JobDeadlineExceeded { deadline: String, done: String, slots: String } =>
         "its deadline of {deadline} passed: {done} of {slots} slots had completed";
-    JobDependencyRolledBack { service: String } =>
-        "it has not run, since service {service} went back from the release that it came with; what needs \
-         it starts no new release until the stack is deployed again";
     JobEnded { state: String } => "job {state}";
     JobFailed { name: String, seconds: String, why: Message, progress: Message } =>
         "job {name}: failed {seconds} s ago, because {why}; {progress}";

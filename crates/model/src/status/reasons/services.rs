@@ -18,9 +18,6 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     DataKeyNotReady { waits: String } => "the managers have no data key to seal it with yet: {waits}";
     DependencyGone { service: String } =>
         "it needs service {service}, which does not exist: no new replica can start";
-    DeploymentSuperseded { stack: String, service: String } =>
-        "another deployment of stack {stack} has changed service {service} meanwhile, and this one ends \
-         here; `orchctl stack diff` says what differs from the files that you want";
     EngineUnreachable { node: String } =>
         "is in an unknown state: the container engine of node {node} does not answer";
     FirstHealthCheckPending => "has not started yet: its health check has not passed";
@@ -31,9 +28,6 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     ImagePinned { release: String, image: String } => "the image of template {release} is {image}";
     ItemChanged { kind: String, name: String, newest: String } =>
         "{kind} \"{name}\" has come to version {newest} meanwhile; ask again";
-    ItemChangedByOther { kind: String, name: String } =>
-        "somebody else gives {kind} {name} another value at this moment; no service of the stack was \
-         changed";
     ItemImmutable { kind: String, name: String } =>
         "only updates to Labels are allowed: {kind} {name} has another value";
     ItemInUse { kind: String, name: String, why: Message } => "{kind} \"{name}\" cannot be removed: {why}";
@@ -58,9 +52,6 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
         "{kind} \"{name}\" has no version {number} any more";
     ItemsTooLarge { all: String, max: String } =>
         "all values of secrets and configs have {all} bytes, and {max} is the most; remove some";
-    JobBeforeFreezeEnds { job: String, service: String, state: String } =>
-        "job {job} would run now, and service {service}, which needs it, has a replica on a frozen node \
-         and would follow only when the freeze ends (orchctl freeze ls). {state}";
     JobHasFailed => "the job has failed";
     JobImmutable { name: String } =>
         "\"{name}\" is a job, which never changes; remove it, or run another one beside it";
@@ -137,13 +128,6 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     ServiceRenamed { name: String, new_name: String } =>
         "a service keeps its name: \"{name}\" cannot become \"{new_name}\"";
     StackNotFound { stack: String } => "there is no stack \"{stack}\"; see orchctl stack ls";
-    StackRedeployed { stack: String } =>
-        "stack {stack} was deployed again while its services stopped; its networks, secrets and configs \
-         stay";
-    StackRollbackImpossible { detail: String } =>
-        "the last deployment {detail}: deploy the files of before. No service was changed";
-    StackRollbackRefused { name: String, detail: String } =>
-        "service {name} {detail}. No service was changed";
     StandingBy => "it stands by for a rollback, and no client reaches it";
     StopUnconfirmed => "it is to stop; its node has not confirmed that yet";
     StoppedForVolumeMove { volume: String } => "it is stopped until volume {volume} has moved";

@@ -213,6 +213,7 @@ impl Chooser<'_> {
             service: format!("s{}", self.random.below(4)),
             image: "web".into(),
             allow: DeployVerb::ALL.into_iter().filter(|_| !self.random.one_in(4)).collect(),
+            ..DeployTokenSpec::default()
         };
         let expires = ClusterTime(self.store.time().0 + self.random.below(400_000));
         let id = DeployTokenId(self.random.below(6));
@@ -355,7 +356,14 @@ impl Chooser<'_> {
                 let spec = ItemSpec { kind, name, labels: [].into(), template: false };
                 Command::CreateItem { spec, version }
             }
-            3..=5 => Command::UpdateItem { kind, name, version, except: Vec::new(), skipping: Vec::new() },
+            3..=5 => Command::UpdateItem {
+                except_crons: Vec::new(),
+                kind,
+                name,
+                version,
+                except: Vec::new(),
+                skipping: Vec::new(),
+            },
             6 => Command::RemoveItem { kind, name },
             7 => {
                 Command::AddKey { id: KeyId(last.0 + self.random.below(2)), fingerprint: self.random.next() }
