@@ -29,6 +29,8 @@ const APPLICATIONS: u64 = 24;
 const PRUNES: u64 = 48;
 /// One in so many has releases that only routers can tell from good ones.
 const ERRORS: u64 = 48;
+/// One in so many has a stack.
+const STACKS: u64 = 12;
 /// One in so many ends its storm without managers.
 const OUTAGES: u64 = 24;
 /// For so many seconds: longer than I8 waits for a restart.
@@ -130,6 +132,8 @@ pub struct Knobs {
     pub zones: bool,
     /// A single replica keeps data in a directory, an image's volume or on a file server.
     pub storage: bool,
+    /// A stack is deployed again and again.
+    pub stacks: bool,
     /// Operators ask for balance now and then.
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
@@ -205,6 +209,7 @@ impl Knobs {
             databases: false,
             application: false,
             prunes: false,
+            stacks: false,
             restores: false,
             errors: false,
             outage: false,
@@ -267,6 +272,10 @@ impl Knobs {
                 traffic.permille(250).then(|| *traffic.pick(&[40, 80, 150]).expect("not empty"))
             },
         };
+        if seed % STACKS == 5 {
+            // Replicas that stand by would be rolled back one service at a time.
+            return Self { stacks: true, standby: false, fault_secs: knobs.fault_secs.max(60), ..knobs };
+        }
         if seed % ERRORS == 19 {
             // Pipelines would supersede these releases.
             let knobs = Self { tokens: false, exchanges: false, ..knobs };

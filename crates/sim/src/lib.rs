@@ -7,7 +7,7 @@
 //! Read in this order: [`World`] in `world.rs`, `knobs`, `queue`, `rng`, `clock`, `network`; the
 //! hosts `manager`, `disk`, `agent`, `engine`, `router`; what they do, `manager_side`, `disk_side`,
 //! `agent_side`, `engine_side`, `router_side`, `data_side`; the people, `workload`, `deployers`,
-//! `guests`, `pipelines`, `exchanges`, `logins`, `jobs`, `databases`, `application`, `client`,
+//! `guests`, `pipelines`, `exchanges`, `logins`, `jobs`, `stacks`, `databases`, `application`, `client`,
 //! `client_side`, `history`; `setup`, `faults`, `disk_faults`; then `check` and its invariants. `case` is one
 //! world to live through, `fleet` many, `gate` those with a planted bug; `shrink` makes a broken
 //! one small by what it `skip`s; `main.rs` is the command line. Beside all that, `counts` does
@@ -57,6 +57,7 @@ mod secrets;
 mod setup;
 mod shrink;
 mod skip;
+mod stacks;
 mod storage;
 mod trace;
 mod versions;

@@ -28,6 +28,7 @@ use crate::{
     policies::Policies,
     rng::SimRng,
     secrets::Secrets,
+    stacks::Stacks,
     storage::StorageWorkload,
 };
 
@@ -103,6 +104,8 @@ pub(crate) struct Workload {
     secrets: Option<Secrets>,
     /// Where a single replica keeps data outside named volumes: what is done to its service.
     pub(crate) storage: Option<StorageWorkload>,
+    /// Where there is a stack: what is done to it.
+    pub(crate) stacks: Option<Stacks>,
     /// Steps so far.
     pub(crate) steps: u32,
 }
@@ -133,6 +136,7 @@ impl Workload {
             policies: knobs.policies.then(|| Policies::new(seed)),
             secrets: knobs.secrets.then(|| Secrets::new(seed)),
             storage: knobs.storage.then(|| StorageWorkload::new(seed)),
+            stacks: knobs.stacks.then(|| Stacks::new(seed)),
             steps: 0,
         }
     }

@@ -33,6 +33,7 @@ impl World {
         let store = self.checks.frontier()?;
         self.hosts_missing(store)
             .or_else(|| super::i27_rows::unfinished(store))
+            .or_else(|| super::i33_stacks::unfinished(store))
             .or_else(|| store.services().find_map(|service| self.service_missing(store, service)))
             .or_else(|| self.left_behind(store))
             .or_else(|| drained(store))

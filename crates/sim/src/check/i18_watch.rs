@@ -6,7 +6,7 @@ use std::{
 };
 
 use model::{
-    event::{Event, Revision},
+    event::{Event, EventKind, Revision},
     hash::Fnv,
 };
 use store::Store;
@@ -42,7 +42,8 @@ impl World {
                 kept
             }
         };
-        for event in new {
+        // Only a watch of a stack gets its events.
+        for event in new.into_iter().filter(|event| !matches!(event.kind, EventKind::Stack { .. })) {
             events.by_revision.insert(event.revision, digest(event));
         }
         events.newest = Some(store.revision());

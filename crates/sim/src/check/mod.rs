@@ -36,6 +36,7 @@ mod i29_empty_volumes;
 mod i30_local_data;
 mod i31_one_writer;
 mod i32_pauses;
+mod i33_stacks;
 mod jobs;
 mod releases;
 mod rotation;
@@ -90,6 +91,7 @@ pub(crate) struct Checks {
     rows: i27_rows::Rows,
     written: i29_empty_volumes::Written,
     local_data: Option<i30_local_data::Data>,
+    stack: i33_stacks::Rest,
     jobs: jobs::Jobs,
     rotation: rotation::Rotation,
     pub(crate) audit: i24_audit::Audits,
@@ -122,6 +124,7 @@ impl Checks {
             rows: i27_rows::Rows::default(),
             written: BTreeMap::new(),
             local_data: None,
+            stack: None,
             jobs: jobs::Jobs::default(),
             rotation: rotation::Rotation::default(),
             audit: i24_audit::Audits::default(),
@@ -247,6 +250,7 @@ impl World {
             self.check_stops(before, store);
             self.check_room(before, store);
             self.check_pauses(before, store);
+            self.check_stacks(before, store);
             self.check_fetched(before, store);
             self.check_readiness(before, store);
             self.check_nodes_down(before, store);
