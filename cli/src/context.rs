@@ -34,6 +34,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use spec_flags::without_excerpt;
 
 use crate::exit::{Code, Failure};
 
@@ -143,7 +144,7 @@ impl Contexts {
 
     fn parse(text: &str) -> Result<Self, Failure> {
         let contexts: Self =
-            toml::from_str(text).map_err(|error| Failure::invalid(crate::exit::without_excerpt(error)))?;
+            toml::from_str(text).map_err(|error| Failure::invalid(without_excerpt(error)))?;
         for (at, context) in contexts.contexts.iter().enumerate() {
             context.check()?;
             if contexts.contexts[..at].iter().any(|other| other.name == context.name) {

@@ -11,6 +11,7 @@ use model::{
     status::{Message, ReasonCode},
     validate::Problem,
 };
+use spec_flags::InputError;
 
 /// An exit code of `orchctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,6 +186,14 @@ impl From<ApiError> for Failure {
     }
 }
 
+impl From<InputError> for Failure {
+    fn from(InputError { message, problems, is_unreadable }: InputError) -> Self {
+        let code = if is_unreadable { Code::ERROR } else { Code::INVALID };
+        let failure = if problems.is_empty() { Self::new(code, "") } else { problems.into() };
+        Self { message, ..failure }
+    }
+}
+
 impl From<Vec<Problem>> for Failure {
     fn from(problems: Vec<Problem>) -> Self {
         let message = match &problems[..] {
@@ -199,16 +208,6 @@ impl From<Vec<Problem>> for Failure {
             api: Some(ErrorCode::Invalid),
         }
     }
-}
-
-/// A syntax error of YAML or TOML without the lines that it quotes, for files that may hold
-/// secrets: errors end up in the logs of pipelines.
-pub fn without_excerpt(error: impl std::fmt::Display) -> String {
-    let is_quoted = |line: &str| {
-        let line = line.trim_start_matches(|letter: char| letter == ' ' || letter.is_ascii_digit());
-        line.starts_with('|') || line.starts_with("-->") || line.starts_with("...")
-    };
-    error.to_string().lines().filter(|line| !is_quoted(line)).collect::<Vec<_>>().join(": ")
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@
 //!
 //! Reading order: [`args`] is the surface, [`cmd`] has one file per command, [`client`] talks to managers, [`context`]
 //! knows which, [`spec`] and [`value`] read what people write, [`wait`] judges whether a change has arrived,
-//! [`compose`] reads Compose files, `yaml` has what it shares with [`spec`], [`ssh`] does things on
+//! [`ssh`] does things on
 //! other hosts, `oidc` and `terminal` ask people who log in, [`output`] writes, [`exit`] is how
 //! commands fail.
 
 pub mod args;
 pub mod client;
 pub mod cmd;
-pub mod compose;
+
 pub mod context;
 pub mod exit;
 mod oidc;
@@ -23,7 +23,6 @@ pub mod ssh;
 mod terminal;
 pub mod value;
 pub mod wait;
-mod yaml;
 
 use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Spec files that nobody should write: refused with what is wrong, or read; what is read is written back and read again.
 
-use cli::spec::file::{parse, tree};
 use fuzz::Fuzz;
+use spec_flags::file::{parse, tree};
 
 const SPEC: &str = r#"
 name = "web"

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tests::{binaries::workspace, command::run};
 
 /// Every allowed arrow between packages of the workspace. `lab` and `tests` may import any.
-const ARROWS: [(&str, &[&str]); 28] = [
+const ARROWS: [(&str, &[&str]); 30] = [
     ("planted", &[]),
     ("model", &[]),
     ("store", &["model", "planted"]),
@@ -24,6 +24,8 @@ const ARROWS: [(&str, &[&str]); 28] = [
     ("seal", &["model"]),
     ("backup", &["model", "proto", "seal"]),
     ("declaration", &["model"]),
+    ("spec-flags", &["declaration", "model"]),
+    ("compose", &["declaration", "model", "spec-flags"]),
     ("https", &[]),
     ("wal", &["planted"]),
     ("telemetry", &[]),
@@ -52,7 +54,9 @@ const ARROWS: [(&str, &[&str]); 28] = [
         "orchestrator",
         &[
             "backup",
+            "compose",
             "declaration",
+            "spec-flags",
             "log-follow",
             "model",
             "planted",
@@ -83,7 +87,21 @@ const ARROWS: [(&str, &[&str]); 28] = [
             "mesh",
         ],
     ),
-    ("cli", &["backup", "declaration", "log-follow", "model", "pki", "proto", "rpc", "https"]),
+    (
+        "cli",
+        &[
+            "backup",
+            "compose",
+            "declaration",
+            "spec-flags",
+            "log-follow",
+            "model",
+            "pki",
+            "proto",
+            "rpc",
+            "https",
+        ],
+    ),
     ("mimic", &[]),
     ("fuzz", &[]),
     ("host-packages", &[]),

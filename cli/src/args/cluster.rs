@@ -7,6 +7,7 @@ use model::{
     access::identity::JoinRole,
     node::{Availability, NodeClass},
 };
+use spec_flags::choice;
 
 use super::{ListFlags, Maintain, WaitFlags};
 
@@ -350,26 +351,6 @@ pub enum DevCommand {
         dir: Option<PathBuf>,
     },
 }
-
-macro_rules! choice {
-    ($(#[$doc:meta])* $name:ident => $model:ty { $($(#[$help:meta])* $variant:ident => $value:expr,)* }) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-        pub enum $name {
-            $($(#[$help])* $variant,)*
-        }
-
-        impl From<$name> for $model {
-            fn from(choice: $name) -> Self {
-                match choice {
-                    $($name::$variant => $value,)*
-                }
-            }
-        }
-    };
-}
-
-pub(super) use choice;
 
 choice!(
     /// An availability.

@@ -12,7 +12,7 @@ mod cluster;
 mod deploy;
 mod exec;
 mod freeze;
-mod hook;
+
 mod hosts;
 mod image;
 mod item;
@@ -20,8 +20,7 @@ mod job;
 mod maintain;
 mod object;
 mod registry;
-mod runtime;
-mod security;
+
 mod service;
 mod stack;
 mod volume;
@@ -33,6 +32,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use model::event::Revision;
+use spec_flags::args::IMAGE;
 
 pub use access::{
     authority::AuthorityCommand,
@@ -54,19 +54,18 @@ pub use cluster::{
 pub use deploy::{Deploy, DeployCommand, DeployRelease, Steer};
 pub use exec::{Cp, Exec, PortForward, Stats, Top};
 pub use freeze::{FreezeCommand, FreezeSet};
-pub use hook::{HookFlags, KeepMigration};
+
 pub use hosts::{HostFlags, NodeInstall, NodeUninstall, Upgrade};
 pub use image::{ImageCommand, ImagePush};
 pub use item::{ConfigCommand, ItemCreate, ItemUpdate, SecretCommand};
-pub use job::{CronCommand, CronSet, JobCommand, JobCreate, JobFlags, OnLostArg, OverlapArg, Run};
+pub use job::{CronCommand, JobCommand};
 pub use maintain::{Maintain, Rebalance};
 pub use object::{Apply, Awaited, Delete, Diff, Files, Get, OutputArg, ShowValues, Wait};
 pub use registry::{RegistryCommand, RegistrySet};
-pub use runtime::RuntimeFlags;
-pub use security::{NamespaceArg, SecurityFlags};
-pub use service::{
-    ConditionArg, Create, CreateLists, FailoverArg, FailureActionArg, ModeArg, OrderArg, PullArg,
-    ServiceCommand, SpecFlags, Update, UpdateLists,
+
+pub use service::ServiceCommand;
+pub use spec_flags::args::{
+    Create, CreateLists, CronSet, JobCreate, Run, SpecFlags, Update, UpdateLists, WaitFlags,
 };
 pub use stack::{ComposeFiles, ImportCommand, StackCommand};
 pub use volume::{VolumeBackup, VolumeCommand, VolumeCreate, VolumeRestore, VolumeSet};
@@ -157,7 +156,7 @@ fn help_after_image(error: &clap::Error) -> Option<clap::Error> {
     let own = innermost(&matches);
     let message = "-h or --help stands after the image: write -- before what is for the container, or ask \
                    for help without an image\n";
-    own.ids().any(|id| id == service::IMAGE).then(|| clap::Error::raw(ErrorKind::UnknownArgument, message))
+    own.ids().any(|id| id == IMAGE).then(|| clap::Error::raw(ErrorKind::UnknownArgument, message))
 }
 
 /// Refuses `--digest false`: it would turn the rule on, in a policy called `false`.
@@ -187,7 +186,7 @@ pub(crate) fn flag_after_image(matches: &clap::ArgMatches) -> Option<String> {
             && own.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
         is_typed.then(|| own.indices_of(id)?.next_back())?
     };
-    let image = typed(service::IMAGE)?;
+    let image = typed(IMAGE)?;
     let settings =
         <CreateLists as Args>::augment_args(<SpecFlags as Args>::augment_args(clap::Command::new("")));
     let mut late =
@@ -221,15 +220,12 @@ pub struct Global {
     pub timeout: Option<Duration>,
 }
 
-/// How a changing command waits.
-#[derive(Debug, Clone, Default, Args)]
-pub struct WaitFlags {
-    /// Return as soon as the cluster has accepted the change.
-    #[arg(long, short)]
-    pub detach: bool,
-    /// Print the id only, and no progress.
-    #[arg(long, short)]
-    pub quiet: bool,
+/// The word that a way back over a migration needs.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct KeepMigration {
+    /// Go back although a release came with a migration, and leave the database as that made it
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true")]
+    pub keep_migration: bool,
 }
 
 /// `… rm`

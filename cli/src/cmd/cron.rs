@@ -9,6 +9,7 @@ use model::{
     },
     validate::{lint_service, validate_cron},
 };
+use spec_flags::Local;
 
 use super::{Session, job, made};
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
     client::Client,
     exit::{Code, Failure},
     output::{self, age, jobs},
-    spec, wait,
+    wait,
 };
 
 /// Runs a command about crons.
@@ -50,7 +51,7 @@ pub async fn run(session: &Session, command: CronCommand) -> Result<Code, Failur
 }
 
 async fn set(session: &Session, set: &CronSet) -> Result<(), Failure> {
-    let spec = spec::job::cron(set, ServiceSpec::default())?;
+    let spec = spec_flags::job::cron(set, ServiceSpec::default(), &Local)?;
     let problems = validate_cron(&spec);
     if !problems.is_empty() {
         return Err(problems.into());

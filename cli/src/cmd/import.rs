@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, path::Path};
 use declaration::swarm;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
+use model::stack::NAMESPACE;
 use model::{
     cluster::ObjectKind,
     node::Availability,
@@ -26,7 +27,6 @@ use super::Session;
 use crate::{
     args::ImportCommand,
     client::Client,
-    compose::NAMESPACE,
     exit::{Code, Failure},
     output::{self, table::Table},
 };

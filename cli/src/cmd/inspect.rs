@@ -9,10 +9,10 @@ use model::{
     service::{ImagePin, Mode, task::Task},
     time::ClusterTime,
 };
+use spec_flags::file;
 
 use crate::{
     output::{age, event, jobs, rows, table::Table},
-    spec::file,
     wait::converge::{self, Nodes},
 };
 

@@ -6,6 +6,7 @@ use model::{
     service::job::{JobState, JobStatus},
     validate::lint_service,
 };
+use spec_flags::Local;
 
 use super::{Session, logs, made, ps, service};
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
     client::{Client, unexpected},
     exit::{Code, Failure},
     output::{self, age, jobs, json, progress::Progress},
-    spec, wait,
+    wait,
 };
 
 /// Runs a command about jobs.
@@ -68,7 +69,7 @@ fn is_job(view: &ServiceView) -> Result<(), Failure> {
 }
 
 async fn create(session: &Session, create: &JobCreate) -> Result<Code, Failure> {
-    let spec = spec::job::created(create)?;
+    let spec = spec_flags::job::created(create, &Local)?;
     lint_service(&spec).iter().for_each(|advice| output::warn(advice.to_string()));
     let client = session.client()?;
     let name = spec.name.clone();

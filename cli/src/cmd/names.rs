@@ -54,7 +54,7 @@ fn similar<'a>(
         strsim::damerau_levenshtein(&name.to_lowercase(), &other.to_lowercase()) <= name.len().min(8) / 4
     };
     let meant = services.filter_map(|(service, stack)| {
-        let short = stack.map(|stack| crate::compose::short(service, stack));
+        let short = stack.map(|stack| compose::short(service, stack));
         let is_meant = [Some(service), short, stack].into_iter().flatten().any(is_near);
         if is_stack { stack } else { Some(service) }.filter(|_| is_meant)
     });

@@ -15,6 +15,7 @@ use model::{
     },
     status::ReasonCode,
 };
+use spec_flags::Local;
 
 use super::{Session, job, logs, made};
 use crate::{
@@ -22,7 +23,7 @@ use crate::{
     client::{Client, random, unexpected},
     exit::{Code, Failure},
     output::{self, json, progress::Progress},
-    spec, wait,
+    wait,
 };
 
 /// Runs something once.
@@ -37,7 +38,7 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     };
     let like = view.as_ref().map(as_it_runs);
     let tail = tail();
-    let mut spec = spec::job::run(&run, like.as_ref(), &tail)?;
+    let mut spec = spec_flags::job::run(&run, like.as_ref(), &tail, &Local)?;
     if let Some(view) = &view {
         keep_beside(view, &mut spec);
     }

@@ -6,12 +6,9 @@ use std::path::{Path, PathBuf};
 use declaration::Problems;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use spec_flags::{Local, file::read_text, without_excerpt, yaml};
 
-use super::file::read_text;
-use crate::{
-    exit::{Failure, without_excerpt},
-    yaml,
-};
+use crate::exit::Failure;
 
 const ENDINGS: [&str; 4] = ["yaml", "yml", "json", "toml"];
 
@@ -69,7 +66,7 @@ pub fn load(paths: &[PathBuf]) -> Result<Vec<Document>, Failure> {
     let mut documents: Vec<Document> = Vec::new();
     for path in files(paths)? {
         let place = path.display().to_string();
-        let trees = parse(&path, &read_text(&path)?)
+        let trees = parse(&path, &read_text(&path, &Local)?)
             .map_err(|error| Failure::invalid(format!("{place}: {error}")))?;
         for (number, tree) in trees.into_iter().enumerate() {
             let place = format!("{place}, number {}", number + 1);

@@ -9,11 +9,11 @@ use model::{
     validate::validate_policy,
 };
 use serde_json::{Map, Value};
-
-use super::{
-    constraint,
+use spec_flags::{
+    Local, constraint,
     file::{read_text, tree_of_text},
 };
+
 use crate::{
     args::{GrantFlags, PolicySet},
     exit::Failure,
@@ -29,7 +29,7 @@ const SIZES: [(&str, &str); 4] =
 /// # Errors
 /// It cannot be read; or all unknown fields and wrong values, each with its path.
 pub fn load(path: &Path) -> Result<PolicySpec, Failure> {
-    let spec = parse(&read_text(path)?).map_err(|mut failure| {
+    let spec = parse(&read_text(path, &Local)?).map_err(|mut failure| {
         failure.message = format!("{}: {}", path.display(), failure.message);
         failure
     })?;

@@ -2,25 +2,22 @@
 
 use clap::Parser as _;
 use model::service::{Mode, ServiceSpec};
+use spec_flags::{InputError, Local, create, file, update};
 
-use super::{create, file, update};
-use crate::{
-    args::{Cli, Command, ServiceCommand},
-    exit::Failure,
-};
+use crate::args::{Cli, Command, ServiceCommand};
 
-fn created(line: &[&str]) -> Result<ServiceSpec, Failure> {
+fn created(line: &[&str]) -> Result<ServiceSpec, InputError> {
     let words = ["orchctl", "service", "create"].iter().chain(line);
     match Cli::try_parse_from(words).expect("the command line is read").command {
-        Command::Service(ServiceCommand::Create(flags)) => create::spec(&flags),
+        Command::Service(ServiceCommand::Create(flags)) => create::spec(&flags, &Local),
         other => panic!("{other:?}"),
     }
 }
 
-fn updated(current: &ServiceSpec, line: &[&str]) -> Result<(ServiceSpec, Vec<String>), Failure> {
+fn updated(current: &ServiceSpec, line: &[&str]) -> Result<(ServiceSpec, Vec<String>), InputError> {
     let words = ["orchctl", "service", "update", "ispyb"].iter().chain(line);
     match Cli::try_parse_from(words).expect("the command line is read").command {
-        Command::Service(ServiceCommand::Update(flags)) => update::spec(&flags, current),
+        Command::Service(ServiceCommand::Update(flags)) => update::spec(&flags, current, &Local),
         other => panic!("{other:?}"),
     }
 }
@@ -32,7 +29,7 @@ fn check(line: &[&str], expected: &str) {
     assert_eq!(file::parse(&file::tree(&spec).to_string()).expect("so does JSON").spec, spec);
 }
 
-fn paths(failure: Failure) -> Vec<String> {
+fn paths(failure: InputError) -> Vec<String> {
     failure.problems.into_iter().map(|problem| problem.path).collect()
 }
 

@@ -19,23 +19,13 @@ use std::{
 
 use fake::{Ended, Manager, Site, service_event, task_runs, within};
 use model::{
-    cluster::{Object, ObjectKind},
     command::Answer,
     event::ObjectChange,
-    id::{CronId, Generation, NodeId, TaskId},
+    id::{Generation, TaskId},
     message,
     node::session::LogFrame,
-    request::{ApiError, ErrorCode, LogSource, Request, Response, ServiceRow},
-    service::{
-        Canary, CanaryPolicy, Promotion, Rollout, RolloutState, Slot,
-        cron::{Cron, CronSpec},
-        item::ItemKind,
-        job::{CronRunRef, JobPolicy, JobStatus},
-        task::{DesiredState, Task, TaskState},
-    },
-    stack::NAMESPACE,
-    status::Conditions,
-    time::ClusterTime,
+    request::{ApiError, ErrorCode, LogSource, Request, Response},
+    service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState, task::TaskState},
     validate::Problem,
 };
 use objects::{changed, failed, node, service, source, view, with_migration, with_new_secret};

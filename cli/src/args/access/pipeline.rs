@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use model::access::{binding::RefType, deployer::DeployVerb};
+use spec_flags::choice;
 
 use super::deploy_token::DeployScope;
-use crate::args::{ListFlags, Names, cluster::choice};
+use crate::args::{ListFlags, Names};
 
 /// `issuer …`
 #[derive(Debug, Subcommand)]

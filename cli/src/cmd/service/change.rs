@@ -10,6 +10,7 @@ use model::{
     traffic::route::changed_target,
     validate::lint_service,
 };
+use spec_flags::Local;
 
 use super::Session;
 use crate::{
@@ -18,7 +19,6 @@ use crate::{
     cmd::{made, scale},
     exit::{Code, Failure},
     output::{self, json, progress::Progress},
-    spec,
     wait::{self, Target, converge::Expected},
 };
 
@@ -28,7 +28,7 @@ const UPDATE_ATTEMPTS: usize = 5;
 
 /// `service create`
 pub async fn create(session: &Session, create: &Create) -> Result<Code, Failure> {
-    let spec = spec::create::spec(create)?;
+    let spec = spec_flags::create::spec(create, &Local)?;
     advise(&spec);
     let name = spec.name.clone();
     let client = session.client()?;
@@ -43,7 +43,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     let client = session.client()?;
     let (seen, _) = wait::view(&client, update.service.clone()).await?;
     may_update(&client, &seen.service.spec).await?;
-    let (spec, warnings) = spec::update::spec(update, &seen.service.spec)?;
+    let (spec, warnings) = spec_flags::update::spec(update, &seen.service.spec, &Local)?;
     warnings.iter().for_each(output::warn);
     advise(&spec);
     let has_count = update.flags.replicas.is_some() || update.file.is_some();

@@ -6,6 +6,7 @@ use model::{
     request::{EndpointsView, Request, ServiceRow, TaskFilter},
     service::{ReleaseNote, TemplateVersion},
 };
+use spec_flags::file;
 
 pub use change::{keeps_migrations, remove, send, warn_of_way_back};
 
@@ -15,7 +16,6 @@ use crate::{
     client::Client,
     exit::{Code, Failure},
     output::{age, json, print, rows},
-    spec::file,
     wait,
 };
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use compose::{Stack, short};
 use model::{
     request::{Preview, PreviewedTask, Request},
     stack::{Cause, Difference, DifferenceKind, StackAction, StackObjectKind, StackPlan, StackRequest},
@@ -16,7 +17,6 @@ use super::{
 use crate::{
     args::ShowValues,
     cmd::Session,
-    compose::{Stack, short},
     exit::{Code, Failure},
     output::{self, redact::Redaction},
 };

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::service::{ServiceSpec, cron::CronSpec};
 use serde::Serialize;
 use serde_json::Value;
+use spec_flags::file;
 
-use crate::{args::ShowValues, output::redact::Redaction, spec::file};
+use crate::{args::ShowValues, output::redact::Redaction};
 
 /// A field of a spec that changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -2,19 +2,20 @@
 
 use std::{collections::BTreeMap, ffi::OsString};
 
+use compose::{Remark, Stack, Verdict};
 use model::validate::lint_service;
+use spec_flags::Local;
 
 use crate::{
     args::ComposeFiles,
     cmd::Session,
-    compose::{self, Remark, Stack, Verdict},
     exit::{Code, Failure},
     output::{self, table::Table},
 };
 
 /// Reads a stack, and prints the remarks about its keys.
 pub(super) fn read(files: &ComposeFiles, prune: bool) -> Result<Stack, Failure> {
-    let stack = compose::read(&options(files))?;
+    let stack = compose::read(&options(files), &Local)?;
     tell(&stack.remarks);
     let is_empty = |it: &&Remark| matches!(&it.verdict, Verdict::Ignored(why) if why == compose::EMPTY_FILE);
     match stack.remarks.iter().find(is_empty).filter(|_| prune) {
@@ -27,7 +28,7 @@ pub(super) fn read(files: &ComposeFiles, prune: bool) -> Result<Stack, Failure> 
 
 /// `stack check`
 pub(super) fn check(session: &Session, files: &ComposeFiles, all: bool) -> Result<Code, Failure> {
-    let (mut stack, problems) = compose::check(&options(files))?;
+    let (mut stack, problems) = compose::check(&options(files), &Local)?;
     let code = if problems.is_empty() { Code::DONE } else { Code::INVALID };
     if problems.is_empty() {
         advise(&stack);

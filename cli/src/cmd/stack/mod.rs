@@ -164,8 +164,7 @@ async fn history(session: &Session, stack: &str) -> Result<Code, Failure> {
             &view.deployments
         {
             let mark = if *revision == view.revision { " (current)" } else { "" };
-            let changed =
-                Vec::from_iter(changed.iter().map(|name| crate::compose::short(name, stack))).join(", ");
+            let changed = Vec::from_iter(changed.iter().map(|name| compose::short(name, stack))).join(", ");
             let age = age::since(*started, age::now());
             table.row([
                 format!("{revision}{mark}"),

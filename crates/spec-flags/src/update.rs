@@ -13,21 +13,26 @@ use model::{
     traffic::route::IngressPort,
 };
 
-use super::{constraint, env_pair, file, flags, security, spread};
+use super::{constraint, file, flags, security, spread};
 use crate::{
+    InputError,
     args::{Update, UpdateLists},
-    exit::Failure,
     value::{self, Published},
 };
+use crate::{Source, env::env_pair};
 
 /// The changed declaration, valid, and warnings about what else the change takes away.
 ///
 /// # Errors
 /// Everything that is wrong with the flags, the file, or the whole.
-pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<String>), Failure> {
+pub fn spec(
+    update: &Update,
+    current: &ServiceSpec,
+    source: &dyn Source,
+) -> Result<(ServiceSpec, Vec<String>), InputError> {
     let mut change = Change { problems: Problems::default(), warnings: Vec::new() };
     let mut spec = match &update.file {
-        Some(path) => from_file(file::load(path)?, current, &mut change.problems),
+        Some(path) => from_file(file::load(path, source)?, current, &mut change.problems),
         None => current.clone(),
     };
     let container = &mut spec.template.container;
@@ -39,7 +44,7 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     {
         container.args = words;
     }
-    change.container(&update.lists, container);
+    change.container(&update.lists, container, source);
     change.absent_devices(&update.flags.security.device_rm, container);
     // Also of a network that the same command adds again: that is how to have none.
     spec.aliases.retain(|network, _| !update.lists.network_rm.contains(network));
@@ -103,8 +108,8 @@ struct Change {
 }
 
 impl Change {
-    fn container(&mut self, lists: &UpdateLists, container: &mut ContainerSpec) {
-        self.map("--env", &mut container.env, &lists.env_rm, &lists.env_add, env_pair);
+    fn container(&mut self, lists: &UpdateLists, container: &mut ContainerSpec, source: &dyn Source) {
+        self.map("--env", &mut container.env, &lists.env_rm, &lists.env_add, |text| env_pair(text, source));
         let (remove, add) = (&lists.container_label_rm, &lists.container_label_add);
         self.map("--container-label", &mut container.labels, remove, add, value::pair);
 
@@ -242,7 +247,7 @@ impl Change {
         map: &mut BTreeMap<String, String>,
         remove: &[String],
         add: &[String],
-        read: fn(&str) -> Result<(String, String), String>,
+        read: impl Fn(&str) -> Result<(String, String), String>,
     ) {
         for key in remove {
             if map.remove(key).is_none() {

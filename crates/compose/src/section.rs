@@ -12,7 +12,8 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::origin;
-use crate::value;
+use spec_flags::Source;
+use spec_flags::value;
 
 /// What became of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -38,16 +39,26 @@ pub struct Remark {
     pub verdict: Verdict,
 }
 
-/// All that is noted while a file is read.
-#[derive(Debug, Default)]
-pub struct Notes {
+/// All that is noted while files are read.
+pub struct Notes<'s> {
+    /// Where the files come from.
+    pub source: &'s dyn Source,
     remarks: RefCell<Vec<Remark>>,
     problems: RefCell<Vec<Problem>>,
     /// Every YAML document that was read, with its file.
     documents: RefCell<Vec<(PathBuf, Value)>>,
 }
 
-impl Notes {
+impl<'s> Notes<'s> {
+    pub fn new(source: &'s dyn Source) -> Self {
+        Self {
+            source,
+            remarks: RefCell::default(),
+            problems: RefCell::default(),
+            documents: RefCell::default(),
+        }
+    }
+
     /// Notes what became of a key. One that is not honoured may have several remarks.
     pub fn remark(&self, path: &str, verdict: Verdict) {
         let mut remarks = self.remarks.borrow_mut();
@@ -95,12 +106,12 @@ pub struct Section<'n> {
     pub path: String,
     keys: Map<String, Value>,
     /// Shared by all sections.
-    pub notes: &'n Notes,
+    pub notes: &'n Notes<'n>,
 }
 
 impl<'n> Section<'n> {
     /// The mapping at a place; a mistake when it is none.
-    pub fn new(path: &str, value: Value, notes: &'n Notes) -> Self {
+    pub fn new(path: &str, value: Value, notes: &'n Notes<'n>) -> Self {
         let keys = match value {
             Value::Object(keys) => keys,
             Value::Null => Map::new(),

@@ -7,14 +7,15 @@ use serde_json::Value;
 
 pub use declaration::{Loaded, tree};
 
-use crate::exit::{Failure, without_excerpt};
+use crate::Source;
+use crate::{InputError, without_excerpt};
 
 /// Reads a declaration; `-` is standard input. JSON when the text begins with `{`, TOML otherwise.
 ///
 /// # Errors
 /// It cannot be read; or all unknown fields and wrong values, each with its path.
-pub fn load(path: &Path) -> Result<Loaded, Failure> {
-    parse(&read_text(path)?).map_err(|mut failure| {
+pub fn load(path: &Path, source: &dyn Source) -> Result<Loaded, InputError> {
+    parse(&read_text(path, source)?).map_err(|mut failure| {
         failure.message = format!("{}: {}", path.display(), failure.message);
         failure
     })
@@ -25,27 +26,25 @@ pub fn load(path: &Path) -> Result<Loaded, Failure> {
 /// # Errors
 /// It cannot be read, or is empty: that is what a program leaves which failed to make it, and as a
 /// declaration it would take everything away.
-pub(super) fn read_text(path: &Path) -> Result<String, Failure> {
-    let text = if path.as_os_str() == "-" {
-        std::io::read_to_string(std::io::stdin())
-    } else {
-        std::fs::read_to_string(path)
-    };
-    let text = text.map_err(|error| Failure::file("read", path, &error))?;
+pub fn read_text(path: &Path, source: &dyn Source) -> Result<String, InputError> {
+    let text = source.text(path).map_err(|error| InputError::unreadable(path, &error))?;
     if text.trim().is_empty() {
         let name = if path.as_os_str() == "-" { Path::new("standard input") } else { path };
-        return Err(Failure::invalid(format!("{} is empty", name.display())));
+        return Err(InputError::invalid(format!("{} is empty", name.display())));
     }
     Ok(text)
 }
 
 /// JSON when the text begins with `{`, TOML otherwise.
-pub(super) fn tree_of_text(text: &str) -> Result<Value, Failure> {
+///
+/// # Errors
+/// The text is neither.
+pub fn tree_of_text(text: &str) -> Result<Value, InputError> {
     if text.trim_start().starts_with('{') {
-        serde_json::from_str(text).map_err(|error| Failure::invalid(format!("is no JSON: {error}")))
+        serde_json::from_str(text).map_err(|error| InputError::invalid(format!("is no JSON: {error}")))
     } else {
         toml::from_str(text)
-            .map_err(|error| Failure::invalid(format!("is no TOML: {}", without_excerpt(error))))
+            .map_err(|error| InputError::invalid(format!("is no TOML: {}", without_excerpt(error))))
     }
 }
 
@@ -53,7 +52,7 @@ pub(super) fn tree_of_text(text: &str) -> Result<Value, Failure> {
 ///
 /// # Errors
 /// As for [`load`].
-pub fn parse(text: &str) -> Result<Loaded, Failure> {
+pub fn parse(text: &str) -> Result<Loaded, InputError> {
     Ok(declaration::read(tree_of_text(text)?)?)
 }
 

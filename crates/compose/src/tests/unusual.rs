@@ -5,7 +5,7 @@ use model::service::job::OnLost;
 use super::*;
 
 /// A stack whose service `a` has these keys, with more at the top level.
-fn with(keys: &str, top: &str) -> Result<Stack, Failure> {
+fn with(keys: &str, top: &str) -> Result<Stack, InputError> {
     let text = format!("services:\n  a: {{ {keys} }}\n{top}");
     stack(&["compose.yaml"], &[("compose.yaml", &text), ("empty", "")])
 }

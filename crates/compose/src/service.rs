@@ -23,7 +23,7 @@ use super::{
     section::{Section, Verdict, scalar},
     short, volume,
 };
-use crate::{spec, value, value::Published};
+use spec_flags::{value, value::Published};
 
 /// The key of `x-orch` that makes a cron of a service.
 const SCHEDULE: &str = "schedule";
@@ -486,11 +486,11 @@ fn security(section: &mut Section<'_>, spec: &mut ServiceSpec) {
     let path = section.at("devices");
     for entry in section.list("devices") {
         let device: Result<Device, String> = match scalar(&entry) {
-            Some(id) if spec::security::is_kind(&id) && id.contains('=') => {
+            Some(id) if spec_flags::security::is_kind(&id) && id.contains('=') => {
                 device::by_cdi(&[id], &path, notes, &mut spec.template.container.counted);
                 continue;
             }
-            Some(text) => spec::security::device(&text),
+            Some(text) => spec_flags::security::device(&text),
             None => {
                 let mut entry = Section::new(&path, entry, notes);
                 let [host, container, permissions] =
@@ -509,7 +509,7 @@ fn security(section: &mut Section<'_>, spec: &mut ServiceSpec) {
             notes.remark(&path, Verdict::Ignored(instead.to_owned()));
             continue;
         }
-        notes.check(&path, spec::security::option(security, &text));
+        notes.check(&path, spec_flags::security::option(security, &text));
     }
 }
 

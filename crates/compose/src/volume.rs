@@ -144,7 +144,7 @@ fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option
 
 /// Checks what follows the target in `SOURCE:TARGET:OPTIONS`. A mistyped `ro` must not leave the
 /// mount writable.
-fn check_options(options: &str, path: &str, notes: &Notes) {
+fn check_options(options: &str, path: &str, notes: &Notes<'_>) {
     let options: Vec<&str> = options.split(',').collect();
     if options.contains(&"ro") && options.contains(&"rw") {
         notes.problem(path, "options ro and rw conflict; write one of them");

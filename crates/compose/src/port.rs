@@ -14,7 +14,7 @@ use super::{
     keys,
     section::{Section, Verdict, scalar},
 };
-use crate::value::Published;
+use spec_flags::value::Published;
 
 /// The most ports of one range.
 const MAX_RANGE: u16 = 128;

@@ -11,7 +11,8 @@ use super::{
     env_file,
     section::{Notes, Section, pair, scalar},
 };
-use crate::{exit::Failure, spec::check_env_name};
+use spec_flags::Source;
+use spec_flags::{InputError, env::check_env_name};
 
 /// What its containers get. `variables` are those of its project.
 pub(super) fn read(
@@ -51,7 +52,7 @@ fn env_entry(
     path: &str,
     variables: &BTreeMap<String, String>,
     earlier: &BTreeMap<String, String>,
-    notes: &Notes,
+    notes: &Notes<'_>,
 ) -> Vec<(String, String)> {
     let (mut file, mut is_needed, mut is_raw) = (scalar(&entry), true, false);
     if file.is_none() {
@@ -62,7 +63,7 @@ fn env_entry(
         entry.finish();
     }
     let file = PathBuf::from(file.unwrap_or_default());
-    if !super::may_exist(&file) {
+    if !notes.source.may_exist(&file) {
         if is_needed {
             let text =
                 format!("there is no file {}; make it, or write path: with required: false", file.display());
@@ -70,13 +71,18 @@ fn env_entry(
         }
         return Vec::new();
     }
-    let read = if is_raw { raw(&file, variables) } else { env_file(&file, variables, earlier, notes) };
+    let read =
+        if is_raw { raw(&file, variables, notes.source) } else { env_file(&file, variables, earlier, notes) };
     notes.check(path, read.map_err(|failure| failure.to_string())).unwrap_or_default()
 }
 
 /// Variables as `docker run --env-file` reads them: quotes and dollars are part of the value.
-fn raw(file: &Path, variables: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Failure> {
-    let text = std::fs::read_to_string(file).map_err(|error| Failure::file("read", file, &error))?;
+fn raw(
+    file: &Path,
+    variables: &BTreeMap<String, String>,
+    source: &dyn Source,
+) -> Result<Vec<(String, String)>, InputError> {
+    let text = source.text(file).map_err(|error| InputError::unreadable(file, &error))?;
     let lines = text
         .trim_start_matches('\u{feff}')
         .lines()
@@ -84,7 +90,7 @@ fn raw(file: &Path, variables: &BTreeMap<String, String>) -> Result<Vec<(String,
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let pairs: Vec<_> = lines.map(pair).collect();
     for (name, _) in &pairs {
-        check_env_name(name).map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
+        check_env_name(name).map_err(|why| InputError::invalid(format!("{}: {why}", file.display())))?;
     }
     Ok(pairs.into_iter().filter_map(|pair| passed_on(pair, variables)).collect())
 }

@@ -7,7 +7,6 @@
 use std::{
     collections::{BTreeMap, HashMap},
     path::{Path, PathBuf},
-    sync::OnceLock,
 };
 
 use serde_json::{Map, Value};
@@ -18,8 +17,9 @@ use super::{
     section::{Notes, Verdict, pair, scalar, short_volume},
     tags::{self, OVERRIDE, RESET, Tree, at, untagged},
 };
-use crate::{
-    exit::Failure,
+use spec_flags::Source;
+use spec_flags::{
+    InputError,
     yaml::{as_compose, respell, without_values},
 };
 
@@ -46,11 +46,11 @@ const VARIABLES: &str = "x-included-variables";
 pub fn read(
     files: &[PathBuf],
     variables: &BTreeMap<String, String>,
-    notes: &Notes,
-) -> Result<Map<String, Value>, Failure> {
+    notes: &Notes<'_>,
+) -> Result<Map<String, Value>, InputError> {
     match project(files, None, variables, notes, 0)? {
         Value::Object(tree) => Ok(tree),
-        _ => Err(Failure::invalid("a Compose file is a mapping")),
+        _ => Err(InputError::invalid("a Compose file is a mapping")),
     }
 }
 
@@ -70,14 +70,14 @@ fn project(
     files: &[PathBuf],
     directory: Option<&Path>,
     variables: &BTreeMap<String, String>,
-    notes: &Notes,
+    notes: &Notes<'_>,
     depth: usize,
-) -> Result<Value, Failure> {
+) -> Result<Value, InputError> {
     let directory = directory.or_else(|| files.first()?.parent()).unwrap_or(Path::new(""));
     let mut whole = Value::Object(Map::new());
     for file in files {
         if depth > MAX_DEPTH {
-            return Err(Failure::invalid(format!(
+            return Err(InputError::invalid(format!(
                 "{}: files include each other in a circle",
                 file.display()
             )));
@@ -94,17 +94,17 @@ fn document(
     mut tree: Map<String, Value>,
     directory: &Path,
     variables: &BTreeMap<String, String>,
-    notes: &Notes,
+    notes: &Notes<'_>,
     depth: usize,
-) -> Result<Value, Failure> {
+) -> Result<Value, InputError> {
     let mut whole = Value::Object(Map::new());
     for (position, included) in as_list(tree.remove("include")).into_iter().enumerate() {
-        let wrong = |why: String| Failure::invalid(format!("include[{position}]: {why}"));
+        let wrong = |why: String| InputError::invalid(format!("include[{position}]: {why}"));
         only_keys(&included, &INCLUDE).map_err(wrong)?;
         let of = |key: &str, value: Option<&Value>| {
             let texts: Option<Vec<String>> = as_list(value.cloned()).iter().map(scalar).collect();
             let texts = texts.ok_or_else(|| wrong(format!("{key}: a path is expected here")))?;
-            Ok::<Vec<PathBuf>, Failure>(texts.iter().map(|path| directory.join(path)).collect())
+            Ok::<Vec<PathBuf>, InputError>(texts.iter().map(|path| directory.join(path)).collect())
         };
         let paths = of("path", if included.is_object() { included.get("path") } else { Some(&included) })?;
         let first = paths.first().ok_or_else(|| wrong("it names no path".to_owned()))?;
@@ -113,7 +113,7 @@ fn document(
         let mut env_files = of("env_file", included.get("env_file"))?;
         if env_files.is_empty() {
             let usual = home.map(|directory| directory.join(".env"));
-            env_files.extend(usual.filter(|path| super::may_exist(path)));
+            env_files.extend(usual.filter(|path| notes.source.may_exist(path)));
         }
         // Theirs are only defaults below those of whoever includes them.
         let theirs = super::with_defaults(variables.clone(), &env_files, notes)?;
@@ -131,16 +131,16 @@ fn document(
         notes.remark("include", Verdict::Honoured);
     }
     if let Some(Value::Object(services)) = at(&mut tree, "services") {
-        let known = extendable(&whole, services, directory);
+        let known = extendable(&whole, services, directory, notes.source);
         for (name, service) in services.iter_mut() {
             let extended = extend(service.take(), &known, directory, variables, notes, 0);
             *service =
-                extended.map_err(|error| Failure::invalid(format!("services.{name}.extends: {error}")))?;
+                extended.map_err(|error| InputError::invalid(format!("services.{name}.extends: {error}")))?;
         }
     }
     for kind in ["configs", "secrets"] {
         for source in mappings(at(&mut tree, kind)) {
-            absolute(at(source, "file"), directory);
+            absolute(at(source, "file"), directory, notes.source);
         }
     }
     for options in mappings(at(&mut tree, "volumes")).filter_map(|volume| at(volume, "driver_opts")) {
@@ -149,17 +149,22 @@ fn document(
             .and_then(scalar)
             .is_some_and(|flags| flags.split(',').any(|flag| matches!(flag, "bind" | "rbind")))
         {
-            absolute(options.get_mut("device"), directory);
+            absolute(options.get_mut("device"), directory, notes.source);
         }
     }
     Ok(on_top(whole, Value::Object(tree)))
 }
 
 /// The services that those of a document may extend: its own, on top of those that it includes.
-fn extendable(included: &Value, own: &Map<String, Value>, directory: &Path) -> Map<String, Value> {
+fn extendable(
+    included: &Value,
+    own: &Map<String, Value>,
+    directory: &Path,
+    source: &dyn Source,
+) -> Map<String, Value> {
     let mut own = own.clone();
     for service in own.values_mut().filter_map(Value::as_object_mut) {
-        prepare(service, directory);
+        prepare(service, directory, source);
     }
     let below = serde_json::json!({ "services": included["services"] });
     let all = on_top(below, serde_json::json!({ "services": own }));
@@ -181,7 +186,7 @@ fn only_keys(value: &Value, known: &[&str]) -> Result<(), String> {
 }
 
 /// Refuses services that two included projects define, each in its way.
-fn note_namesakes(earlier: &Value, later: &Value, notes: &Notes) {
+fn note_namesakes(earlier: &Value, later: &Value, notes: &Notes<'_>) {
     let own = |service: &Value| {
         let mut service = service.as_object()?.clone();
         service.remove(VARIABLES);
@@ -208,27 +213,21 @@ fn take_variable(source: &mut Map<String, Value>, variables: &BTreeMap<String, S
 fn parse(
     file: &Path,
     variables: &BTreeMap<String, String>,
-    notes: &Notes,
-) -> Result<Vec<Map<String, Value>>, Failure> {
-    // Files that name their project are read twice.
-    static STDIN: OnceLock<String> = OnceLock::new();
-    let text = match (file.as_os_str() == "-", STDIN.get()) {
-        (true, Some(text)) => Ok(text.clone()),
-        (true, None) => std::io::read_to_string(std::io::stdin()).inspect(|text| _ = STDIN.set(text.clone())),
-        (false, _) => std::fs::read_to_string(file),
-    };
-    let text = respell(&text.map_err(|error| Failure::file("read", file, &error))?, as_compose);
+    notes: &Notes<'_>,
+) -> Result<Vec<Map<String, Value>>, InputError> {
+    let text =
+        respell(&notes.source.text(file).map_err(|error| InputError::unreadable(file, &error))?, as_compose);
     if text.trim().is_empty() {
         notes.remark(&file.display().to_string(), Verdict::Ignored(super::EMPTY_FILE.to_owned()));
     }
     let mapping = |Tree(tree)| match tree {
         Value::Object(tree) => Ok(tree),
-        _ => Err(Failure::invalid(format!("{}: a Compose file is a mapping", file.display()))),
+        _ => Err(InputError::invalid(format!("{}: a Compose file is a mapping", file.display()))),
     };
     let read = |options| serde_saphyr::from_str_multiple_with_options::<Tree, Vec<_>>(&text, options);
     let documents = read(yaml(variables)).map_err(|error| {
         let why = lacking(&error).unwrap_or_else(|| without_values(&error));
-        Failure::invalid(format!("{}: {why}", file.display()))
+        InputError::invalid(format!("{}: {why}", file.display()))
     })?;
     // Once more without variables, which leaves them as they are written: only the parser knows
     // what is a comment.
@@ -240,7 +239,7 @@ fn parse(
 }
 
 /// Puts variables into a text that is no YAML.
-pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) -> Result<String, String> {
+pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes<'_>) -> Result<String, String> {
     if !text.contains('$') {
         return Ok(text.to_owned());
     }
@@ -285,7 +284,7 @@ fn options(syntax: PropertySyntax) -> serde_saphyr::Options {
     }
 }
 
-fn note_unset(written: &Value, variables: &BTreeMap<String, String>, notes: &Notes) {
+fn note_unset(written: &Value, variables: &BTreeMap<String, String>, notes: &Notes<'_>) {
     match written {
         Value::Object(fields) => fields.values().for_each(|value| note_unset(value, variables, notes)),
         Value::Array(values) => values.iter().for_each(|value| note_unset(value, variables, notes)),
@@ -326,12 +325,12 @@ fn extend(
     known: &Map<String, Value>,
     directory: &Path,
     variables: &BTreeMap<String, String>,
-    notes: &Notes,
+    notes: &Notes<'_>,
     depth: usize,
 ) -> Result<Value, String> {
     let Value::Object(mut service) = service else { return Ok(service) };
     let base = service.remove("extends");
-    prepare(&mut service, directory);
+    prepare(&mut service, directory, notes.source);
     let Some(base) = base else { return Ok(Value::Object(service)) };
     if depth > MAX_DEPTH {
         return Err("services extend each other in a circle".into());
@@ -369,21 +368,21 @@ fn extend(
 }
 
 /// Makes paths absolute, and mappings of what may be either, so that they can be merged.
-fn prepare(service: &mut Map<String, Value>, directory: &Path) {
+fn prepare(service: &mut Map<String, Value>, directory: &Path, source: &dyn Source) {
     let replaced: Vec<String> =
         service.keys().filter_map(|key| key.strip_suffix(OVERRIDE)).map(str::to_owned).collect();
     for key in &replaced {
         let value = service.remove(&format!("{key}{OVERRIDE}")).unwrap_or_default();
         service.insert(key.clone(), value);
     }
-    prepare_keys(service, directory);
+    prepare_keys(service, directory, source);
     for key in replaced {
         let value = service.remove(&key).unwrap_or_default();
         service.insert(format!("{key}{OVERRIDE}"), value);
     }
 }
 
-fn prepare_keys(service: &mut Map<String, Value>, directory: &Path) {
+fn prepare_keys(service: &mut Map<String, Value>, directory: &Path, source: &dyn Source) {
     for key in MAPPINGS {
         to_mapping(key, service.get_mut(key));
     }
@@ -398,10 +397,10 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path) {
     for key in ["env_file", "label_file"] {
         match service.get_mut(key) {
             Some(Value::Array(files)) => files.iter_mut().for_each(|file| match file {
-                Value::Object(file) => absolute(file.get_mut("path"), directory),
-                file => absolute(Some(file), directory),
+                Value::Object(file) => absolute(file.get_mut("path"), directory, source),
+                file => absolute(Some(file), directory, source),
             }),
-            file => absolute(file, directory),
+            file => absolute(file, directory, source),
         }
     }
     for flag in ["file", "env-file"] {
@@ -412,8 +411,8 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path) {
         };
         for path in paths {
             // Stacks rely on what the flag finds by itself, from the working directory.
-            if path.as_str().is_some_and(|path| path != "-" && !Path::new(path).exists()) {
-                absolute(Some(path), directory);
+            if path.as_str().is_some_and(|path| path != "-" && !source.may_exist(path.as_ref())) {
+                absolute(Some(path), directory, source);
             }
         }
     }
@@ -421,12 +420,12 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path) {
     for volume in volumes {
         match volume {
             Value::String(text) if text.starts_with(['.', '~']) => {
-                let (source, rest) = text.split_once(':').unwrap_or((text, ""));
-                let source = resolved(source, directory);
-                *text = if rest.is_empty() { source } else { format!("{source}:{rest}") };
+                let (path, rest) = text.split_once(':').unwrap_or((text, ""));
+                let path = resolved(path, directory, source);
+                *text = if rest.is_empty() { path } else { format!("{path}:{rest}") };
             }
             Value::Object(volume) if volume.get("type").and_then(Value::as_str) == Some("bind") => {
-                absolute(volume.get_mut("source"), directory);
+                absolute(volume.get_mut("source"), directory, source);
             }
             _ => {}
         }
@@ -465,27 +464,30 @@ fn to_mapping(key: &str, value: Option<&mut Value>) {
     *value = Value::Object(mapping);
 }
 
-fn absolute(path: Option<&mut Value>, directory: &Path) {
+fn absolute(path: Option<&mut Value>, directory: &Path, source: &dyn Source) {
     if let Some(Value::String(path)) = path {
-        *path = resolved(path, directory);
+        *path = resolved(path, directory, source);
     }
 }
 
 /// A path from the root, without `.` and `..`.
-pub fn resolved(path: &str, directory: &Path) -> String {
-    let home = std::env::var("HOME").unwrap_or_default();
+pub fn resolved(path: &str, directory: &Path, source: &dyn Source) -> String {
+    let home = source.variable("HOME").unwrap_or_default();
     let path = path.strip_prefix('~').map_or_else(|| path.to_owned(), |rest| format!("{home}{rest}"));
-    let joined = directory.join(path);
-    let joined = std::path::absolute(&joined).unwrap_or(joined);
+    normalized(&source.working_directory().join(directory).join(path)).display().to_string()
+}
+
+/// A path without `.` and `..`.
+pub fn normalized(path: &Path) -> PathBuf {
     let mut clean = PathBuf::new();
-    for part in joined.components() {
+    for part in path.components() {
         match part {
             std::path::Component::ParentDir => drop(clean.pop()),
             std::path::Component::CurDir => {}
             part => clean.push(part),
         }
     }
-    clean.display().to_string()
+    clean
 }
 
 /// What `over` says on top of `base`.
@@ -577,7 +579,7 @@ fn place(key: &str, value: &Value) -> String {
         ("volumes", Some(text)) => directory(short_volume(&text).get(1).copied().unwrap_or(&text)),
         ("volumes", None) => directory(&of("target").unwrap_or_default()),
         ("devices", Some(text)) => {
-            crate::spec::security::device(&text).map_or(text, |device| device.target().to_owned())
+            spec_flags::security::device(&text).map_or(text, |device| device.target().to_owned())
         }
         ("devices", None) => of("target").or(of("source")).unwrap_or_else(|| value.to_string()),
         ("env_file", None) => of("path").unwrap_or_default(),

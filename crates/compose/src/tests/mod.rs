@@ -12,7 +12,7 @@ use model::service::{
 use super::*;
 
 /// A stack from files by name; the first ones are given to the command.
-fn stack(given: &[&str], files: &[(&str, &str)]) -> Result<Stack, Failure> {
+fn stack(given: &[&str], files: &[(&str, &str)]) -> Result<Stack, InputError> {
     let directory = tempfile::tempdir().unwrap();
     for (name, text) in files {
         let path = directory.path().join(name);
@@ -25,7 +25,7 @@ fn stack(given: &[&str], files: &[(&str, &str)]) -> Result<Stack, Failure> {
         variables: [("TAG".to_owned(), "8.1".to_owned())].into(),
         ..Options::default()
     };
-    read(&options)
+    read(&options, &spec_flags::Local)
 }
 
 fn one(text: &str) -> Stack {
@@ -200,13 +200,16 @@ fn one_anchor_may_be_used_in_many_services() {
 
 #[test]
 fn files_are_found_by_their_usual_names() {
-    let directory = tempfile::tempdir().unwrap();
-    assert!(usual_files(directory.path()).is_empty());
-    for name in ["docker-compose.yml", "compose.override.yaml"] {
-        std::fs::write(directory.path().join(name), "").unwrap();
-    }
-    let found = usual_files(directory.path());
-    assert!(found[0].ends_with("docker-compose.yml") && found[1].ends_with("compose.override.yaml"));
+    let among = |names: &[&str]| {
+        usual_files(&Upload::new(
+            None,
+            names.iter().map(|name| (name.to_string(), Vec::new())),
+            BTreeMap::new(),
+        ))
+    };
+    assert!(among(&[]).is_empty());
+    let names = ["docker-compose.yml", "compose.override.yaml"];
+    assert_eq!(among(&names), names.map(PathBuf::from));
 }
 
 #[test]
@@ -381,7 +384,7 @@ fn the_name_in_the_file_is_that_of_the_project() {
     let file = directory.path().join("c.yaml");
     std::fs::write(&file, "name: shop\nservices:\n  web: { image: 'web:${COMPOSE_PROJECT_NAME}' }\n")
         .unwrap();
-    let stack = read(&Options { files: vec![file], ..Options::default() }).unwrap();
+    let stack = read(&Options { files: vec![file], ..Options::default() }, &spec_flags::Local).unwrap();
     assert_eq!(service(&stack, "shop_web").template.container.image, "web:shop");
 }
 
@@ -415,7 +418,7 @@ fn a_project_has_the_name_of_its_directory_however_that_is_reached() {
         Options { files: vec![shop.join("sub/../c.yaml")], ..Options::default() },
         Options { variables: by_variable, ..Options::default() },
     ] {
-        assert_eq!(read(&options).unwrap().name, "shop");
+        assert_eq!(read(&options, &spec_flags::Local).unwrap().name, "shop");
     }
 }
 
@@ -521,7 +524,7 @@ fn a_mapping_in_place_of_a_flags_text_is_refused() {
     }
 }
 
-fn stack_of(text: &str) -> Result<Stack, Failure> {
+fn stack_of(text: &str) -> Result<Stack, InputError> {
     stack(&["compose.yaml"], &[("compose.yaml", text)])
 }
 
@@ -612,7 +615,9 @@ fn variables_choose_the_files_of_variables_and_a_name_that_compose_changes_is_to
     }
     let with = |name: &str, value: &str| {
         let variables = [(name.to_owned(), value.to_owned())].into();
-        let stack = read(&Options { files: vec![at("c.yaml")], variables, ..Options::default() }).unwrap();
+        let stack =
+            read(&Options { files: vec![at("c.yaml")], variables, ..Options::default() }, &spec_flags::Local)
+                .unwrap();
         assert!(matches!(verdict(&stack, "name"), Verdict::Mapped(how) if how.contains("myapp")));
         stack.services[0].template.container.image.clone()
     };

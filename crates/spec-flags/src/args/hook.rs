@@ -20,11 +20,3 @@ pub struct HookFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = "Update")]
     pub pre_deploy_migration: Option<bool>,
 }
-
-/// The word that a way back over a migration needs.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct KeepMigration {
-    /// Go back although a release came with a migration, and leave the database as that made it
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true")]
-    pub keep_migration: bool,
-}

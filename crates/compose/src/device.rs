@@ -55,7 +55,7 @@ pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts
 }
 
 /// Devices by their names of CDI, such as `nvidia.com/gpu=0`.
-pub(super) fn by_cdi(ids: &[String], path: &str, notes: &Notes, counted: &mut Counts) {
+pub(super) fn by_cdi(ids: &[String], path: &str, notes: &Notes<'_>, counted: &mut Counts) {
     for id in ids {
         let kind = id.split_once('=').map_or(id.as_str(), |(kind, _)| kind);
         // GPUs are interchangeable. Another camera or disk would deliver other data.

@@ -5,6 +5,8 @@
 //! out or refused, never dropped. The YAML, its variables, anchors and merge keys are read by a library;
 //! which key means what is said here, by hand, since the cluster's own words differ.
 //!
+//! All files and variables come from the caller's [`Source`]: the machine of `orchctl`, or an [`Upload`] to a manager.
+//!
 //! Names: service `db` of stack `ispyb` is `ispyb_db` in the cluster, as in Swarm, and `db` to the
 //! services of its networks. So two stacks may both have a `db`.
 //!
@@ -25,6 +27,7 @@ mod service;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod upload;
 mod volume;
 
 use std::{
@@ -46,12 +49,14 @@ use model::{
 };
 use serde_json::Value;
 
-use crate::{exit::Failure, spec::Written};
 use model::message;
 use section::{Notes, Section};
 pub use section::{Remark, Verdict};
+use spec_flags::Source;
+use spec_flags::{InputError, env::Written};
+pub use upload::Upload;
 
-pub use model::stack::NAMESPACE;
+use model::stack::NAMESPACE;
 
 /// Why a file without any text is [ignored](Verdict::Ignored).
 pub const EMPTY_FILE: &str = "the file is empty";
@@ -187,9 +192,9 @@ impl Known {
     }
 }
 
-/// The files that `docker compose` takes in a directory when none is named.
-fn usual_files(directory: &Path) -> Vec<PathBuf> {
-    let first = |names: [&str; 4]| names.iter().map(|name| directory.join(name)).find(|path| may_exist(path));
+/// The files that `docker compose` takes in the working directory when none is named.
+fn usual_files(source: &dyn Source) -> Vec<PathBuf> {
+    let first = |names: [&str; 4]| names.into_iter().map(PathBuf::from).find(|path| source.may_exist(path));
     let base = first(["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"]);
     let names = [
         "compose.override.yaml",
@@ -204,8 +209,8 @@ fn usual_files(directory: &Path) -> Vec<PathBuf> {
 ///
 /// # Errors
 /// Every mistake in the files, each with its path.
-pub fn read(options: &Options) -> Result<Stack, Failure> {
-    let (stack, problems) = check(options)?;
+pub fn read(options: &Options, source: &dyn Source) -> Result<Stack, InputError> {
+    let (stack, problems) = check(options, source)?;
     if problems.is_empty() { Ok(stack) } else { Err(problems.into()) }
 }
 
@@ -213,21 +218,21 @@ pub fn read(options: &Options) -> Result<Stack, Failure> {
 ///
 /// # Errors
 /// Files that cannot be read at all.
-pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
-    let notes = Notes::default();
+pub fn check(options: &Options, source: &dyn Source) -> Result<(Stack, Vec<Problem>), InputError> {
+    let notes = Notes::new(source);
     let mut variables = variables(options, &notes)?;
     let given = variables.get(PROJECT).cloned();
     let mut files = options.files.clone();
     if files.is_empty() {
         files = match variables.get("COMPOSE_FILE") {
             Some(named) => std::env::split_paths(named).collect(),
-            None => usual_files(Path::new("")),
+            None => usual_files(source),
         };
     }
     if files.is_empty() {
-        return Err(Failure::invalid("there is no compose.yaml here; name the file with -c"));
+        return Err(InputError::invalid("there is no compose.yaml here; name the file with -c"));
     }
-    let directory = directory_name(&files[0]);
+    let directory = directory_name(&files[0], source);
     if let (None, Some(name)) = (&given, &directory) {
         variables.insert(PROJECT.to_owned(), name.clone());
     }
@@ -265,7 +270,7 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
 }
 
 /// Those of the environment, and below them those of `.env`.
-fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String>, Failure> {
+fn variables(options: &Options, notes: &Notes<'_>) -> Result<BTreeMap<String, String>, InputError> {
     let beside = options.files.first().map_or(".env".into(), |file| file.with_file_name(".env"));
     let told = |name: &str| options.variables.get(name).filter(|value| !value.is_empty());
     let is_off =
@@ -274,7 +279,7 @@ fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String
         Some(named) if options.env_files.is_empty() => named.split(',').map(PathBuf::from).collect(),
         _ => options.env_files.clone(),
     };
-    let is_usual = |path: &PathBuf| given.is_empty() && !is_off && may_exist(path);
+    let is_usual = |path: &PathBuf| given.is_empty() && !is_off && notes.source.may_exist(path);
     let beside = Some(beside).filter(is_usual);
     let mut variables = options.variables.clone();
     if !options.name.is_empty() {
@@ -293,8 +298,8 @@ fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String
 fn with_defaults(
     variables: BTreeMap<String, String>,
     files: &[PathBuf],
-    notes: &Notes,
-) -> Result<BTreeMap<String, String>, Failure> {
+    notes: &Notes<'_>,
+) -> Result<BTreeMap<String, String>, InputError> {
     let mut all = BTreeMap::new();
     for path in files {
         all.extend(env_file(path, &variables, &all, notes)?);
@@ -309,8 +314,8 @@ fn env_file(
     path: &Path,
     variables: &BTreeMap<String, String>,
     earlier: &BTreeMap<String, String>,
-    notes: &Notes,
-) -> Result<Vec<(String, String)>, Failure> {
+    notes: &Notes<'_>,
+) -> Result<Vec<(String, String)>, InputError> {
     let mut problems = declaration::Problems::default();
     let fill = |above: &[(String, String)], written: Written<'_>| {
         let mut all = earlier.clone();
@@ -320,12 +325,12 @@ fn env_file(
             Written::Name(name) => Ok(all.remove(name)),
         }
     };
-    let pairs = crate::spec::env_file(path, &mut problems, Some(&fill));
+    let pairs = spec_flags::env::env_file(path, &mut problems, Some(&fill), notes.source);
     Ok(problems.finish(pairs)?)
 }
 
-fn directory_name(file: &Path) -> Option<String> {
-    let directory = load::resolved(".", file.parent()?);
+fn directory_name(file: &Path, source: &dyn Source) -> Option<String> {
+    let directory = load::resolved(".", file.parent()?, source);
     Some(project_name(&Path::new(&directory).file_name()?.to_string_lossy()))
 }
 
@@ -349,7 +354,7 @@ fn awaited_ends(tree: &serde_json::Map<String, Value>) -> BTreeSet<String> {
 fn leave_out(
     tree: &mut serde_json::Map<String, Value>,
     profiles: &BTreeSet<String>,
-    notes: &Notes,
+    notes: &Notes<'_>,
 ) -> BTreeSet<String> {
     let mut left_out = BTreeSet::new();
     let Some(Value::Object(services)) = tree.get_mut("services") else { return left_out };
@@ -488,7 +493,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
 }
 
 /// Makes the restarts of the service at `path` those of a job.
-fn retry_as_job(restart: &mut RestartPolicy, path: &str, notes: &Notes) {
+fn retry_as_job(restart: &mut RestartPolicy, path: &str, notes: &Notes<'_>) {
     if !restart.window.is_zero() {
         let text = "it runs as a job, whose retries count for its whole life";
         notes.remark(&format!("{path}.deploy.restart_policy.window"), Verdict::Ignored(text.to_owned()));
@@ -587,9 +592,9 @@ fn files(
         }
         let key = ["environment", "content"].into_iter().find(|key| section.has(key));
         let path = section.at(key.unwrap_or("file"));
-        let from_file = section
-            .text("file")
-            .map(|file| std::fs::read(&file).map_err(|error| format!("cannot read {file}: {error}")));
+        let from_file = section.text("file").map(|file| {
+            notes.source.read(file.as_ref()).map_err(|error| format!("cannot read {file}: {error}"))
+        });
         let from_variable = section.text("environment").map(|variable| {
             let value = known.variables.get(&variable).cloned().map(String::into_bytes);
             value.ok_or_else(|| format!("{variable} is not set"))
@@ -621,7 +626,7 @@ fn files(
 
 impl Unreadable {
     /// It is a mistake only if a service needs it: it may be of a profile that is not asked for.
-    fn note(self, specs: &[ServiceSpec], notes: &Notes) {
+    fn note(self, specs: &[ServiceSpec], notes: &Notes<'_>) {
         let mounts =
             specs.iter().map(|spec| &spec.template.container).flat_map(|container| match self.kind {
                 ItemKind::Secret => &container.secrets,
@@ -649,7 +654,7 @@ fn name_as([from, to, alias]: &[String; 3], specs: &mut [ServiceSpec]) {
 }
 
 /// Tells of waits for a service that the files turn off with 0 replicas, which Compose skips.
-fn note_needs_without_replicas(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
+fn note_needs_without_replicas(specs: &[ServiceSpec], stack: &str, notes: &Notes<'_>) {
     let is_off = |spec: &ServiceSpec| spec.mode == Mode::Replicated(0);
     for spec in specs.iter().filter(|spec| !is_off(spec)) {
         for needed in specs.iter().filter(|other| is_off(other) && spec.needs.contains(&other.name)) {
@@ -666,7 +671,7 @@ fn note_needs_without_replicas(specs: &[ServiceSpec], stack: &str, notes: &Notes
 /// Refuses a name that several services have in one network: clients would reach only one of them.
 /// With Compose such an alias leads to all of them, and the name of a link holds only for the service
 /// that has the link. A shared host name takes no service's name away, and gets a remark.
-fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
+fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes<'_>) {
     let mut called: BTreeMap<(&str, String), BTreeSet<&str>> = BTreeMap::new();
     for spec in specs {
         for network in &spec.template.container.networks {
@@ -701,7 +706,7 @@ fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
 
 /// Marks the volumes that several containers write to in Compose as shared. All jobs and crons
 /// count as one writer, because they take turns. `jobs`: the names of those whose specs do not say so yet.
-fn share_volumes(specs: &mut [ServiceSpec], jobs: &BTreeSet<&String>, stack: &str, notes: &Notes) {
+fn share_volumes(specs: &mut [ServiceSpec], jobs: &BTreeSet<&String>, stack: &str, notes: &Notes<'_>) {
     let mut writers: BTreeMap<String, u32> = BTreeMap::new();
     let mut of_jobs = BTreeSet::new();
     for spec in specs.iter() {
@@ -736,7 +741,7 @@ pub fn cron_name(service: &str) -> String {
 }
 
 /// What has a schedule is no service: its declaration is that of a cron's jobs.
-fn take_jobs(crons: &mut [CronSpec], specs: &mut Vec<ServiceSpec>, notes: &Notes) {
+fn take_jobs(crons: &mut [CronSpec], specs: &mut Vec<ServiceSpec>, notes: &Notes<'_>) {
     let mut named = BTreeMap::new();
     for cron in crons {
         if let Some(other) = named.insert(cron.name.clone(), cron.job.name.clone()) {
@@ -778,10 +783,4 @@ fn in_order(mut specs: Vec<ServiceSpec>) -> Result<Vec<ServiceSpec>, Vec<String>
         }
     }
     Ok(ordered)
-}
-
-/// Also a file that cannot be looked at: reading it says why, and a deployment without it would
-/// change services.
-fn may_exist(path: &Path) -> bool {
-    path.try_exists().unwrap_or_else(|error| error.kind() != std::io::ErrorKind::NotADirectory)
 }

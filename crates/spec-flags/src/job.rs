@@ -12,9 +12,10 @@ use model::service::{
 };
 
 use super::{create, file};
+use crate::Source;
 use crate::{
+    InputError,
     args::{Create, CronSet, JobCreate, JobFlags, Run},
-    exit::Failure,
     value,
 };
 
@@ -29,8 +30,8 @@ const MAX_STEM: usize = 50;
 ///
 /// # Errors
 /// Everything that is wrong with the flags, the file, or the whole.
-pub fn created(job: &JobCreate) -> Result<ServiceSpec, Failure> {
-    let (spec, problems) = draft(&job.job, &job.create, ServiceSpec::default())?;
+pub fn created(job: &JobCreate, source: &dyn Source) -> Result<ServiceSpec, InputError> {
+    let (spec, problems) = draft(&job.job, &job.create, ServiceSpec::default(), source)?;
     Ok(problems.finish_spec(spec)?)
 }
 
@@ -38,7 +39,12 @@ pub fn created(job: &JobCreate) -> Result<ServiceSpec, Failure> {
 ///
 /// # Errors
 /// As for [`created`].
-pub fn run(run: &Run, like: Option<&ServiceSpec>, tail: &str) -> Result<ServiceSpec, Failure> {
+pub fn run(
+    run: &Run,
+    like: Option<&ServiceSpec>,
+    tail: &str,
+    source: &dyn Source,
+) -> Result<ServiceSpec, InputError> {
     let mut create = run.create.clone();
     if like.is_some() {
         // With an image at hand all words are the command.
@@ -48,7 +54,7 @@ pub fn run(run: &Run, like: Option<&ServiceSpec>, tail: &str) -> Result<ServiceS
     let base = like.map(alike).unwrap_or_default();
     let stem = like.map(|like| stem(&like.name)).or_else(|| create.image.as_deref().map(stem));
     create.name.get_or_insert_with(|| format!("{}-{tail}", stem.as_deref().unwrap_or("run")));
-    let (mut spec, problems) = draft(&run.job, &create, base)?;
+    let (mut spec, problems) = draft(&run.job, &create, base, source)?;
     if let Some(policy) = &mut spec.job {
         policy.keep = match run.rm {
             true => Some(RUN_REMOVED),
@@ -90,9 +96,9 @@ fn stem(image: &str) -> String {
 ///
 /// # Errors
 /// As for [`created`].
-pub fn cron(set: &CronSet, base: ServiceSpec) -> Result<CronSpec, Failure> {
+pub fn cron(set: &CronSet, base: ServiceSpec, source: &dyn Source) -> Result<CronSpec, InputError> {
     let Create { name, .. } = &set.create;
-    let (mut job, mut problems) = draft(&set.job, &set.create, base)?;
+    let (mut job, mut problems) = draft(&set.job, &set.create, base, source)?;
     let missed = match set.missed.as_str() {
         "skip" => Missed::Skip,
         late => problems.take("--missed", value::duration(late)).map_or(Missed::Skip, Missed::RunOnce),
@@ -114,13 +120,18 @@ pub fn cron(set: &CronSet, base: ServiceSpec) -> Result<CronSpec, Failure> {
 }
 
 /// As [`create::draft`], for a job.
-fn draft(job: &JobFlags, create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problems), Failure> {
-    let loaded = create.file.as_deref().map(file::load).transpose()?;
+fn draft(
+    job: &JobFlags,
+    create: &Create,
+    base: ServiceSpec,
+    source: &dyn Source,
+) -> Result<(ServiceSpec, Problems), InputError> {
+    let loaded = create.file.as_deref().map(|path| file::load(path, source)).transpose()?;
     let has_condition = create.flags.restart_condition.is_some()
         || loaded.as_ref().is_some_and(|it| it.has_restart_condition);
-    // Standard input can be read only once.
+
     let rest = Create { file: None, ..create.clone() };
-    let (mut spec, mut problems) = create::draft(&rest, loaded.map_or(base, |it| it.spec))?;
+    let (mut spec, mut problems) = create::draft(&rest, loaded.map_or(base, |it| it.spec), source)?;
     flags(job, has_condition, &mut spec, &mut problems);
     Ok((spec, problems))
 }
@@ -160,6 +171,7 @@ fn flags(flags: &JobFlags, has_condition: bool, spec: &mut ServiceSpec, problems
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Local;
 
     #[test]
     fn a_run_is_named_after_what_it_runs() {
@@ -190,7 +202,7 @@ mod tests {
             },
             ..Run::default()
         };
-        let spec = run(&words, Some(&service), "x1").expect("valid");
+        let spec = run(&words, Some(&service), "x1", &Local).expect("valid");
         let container = &spec.template.container;
         assert_eq!((spec.name.as_str(), container.image.as_str()), ("ispyb-x1", "ispyb:8"));
         assert_eq!(container.args, ["sh", "-c", "migrate"]);
@@ -205,7 +217,7 @@ mod tests {
         service.template.container.image = "db:1".into();
         let mut words = Run { like: Some("db".into()), ..Run::default() };
         words.create.flags.restart_max_attempts = Some(2);
-        let spec = run(&words, Some(&service), "x1").expect("valid");
+        let spec = run(&words, Some(&service), "x1", &Local).expect("valid");
         assert_eq!(spec.template.restart, RestartPolicy::retries(2));
     }
 
@@ -216,7 +228,7 @@ mod tests {
         service.template.container.mounts.extend(value::mount("type=volume,src=data,dst=/data"));
         let mut words = Run { like: Some("db".into()), ..Run::default() };
         words.create.lists.mount = vec!["type=volume,src=data,dst=/data,ro".into()];
-        let mounts = run(&words, Some(&service), "x1").expect("valid").template.container.mounts;
+        let mounts = run(&words, Some(&service), "x1", &Local).expect("valid").template.container.mounts;
         assert!(matches!(&mounts[..], [mount] if mount.read_only), "{mounts:?}");
     }
 
@@ -227,7 +239,7 @@ mod tests {
         service.template.container.mounts.extend(value::mount("type=volume,src=data,dst=/data"));
         service.template.container.log_files = vec!["/data/server.log".into(), "/tmp/own.log".into()];
         let words = Run { like: Some("db".into()), ..Run::default() };
-        let files = run(&words, Some(&service), "x1").expect("valid").template.container.log_files;
+        let files = run(&words, Some(&service), "x1", &Local).expect("valid").template.container.log_files;
         assert_eq!(files, ["/tmp/own.log"]);
     }
 
@@ -235,9 +247,9 @@ mod tests {
     fn a_job_that_is_to_be_restarted_after_any_end_is_refused() {
         let create = Create { name: Some("a".into()), image: Some("a:1".into()), ..Create::default() };
         let mut job = JobCreate { create, ..JobCreate::default() };
-        assert_eq!(created(&job).expect("valid").template.restart.condition, RestartCondition::None);
+        assert_eq!(created(&job, &Local).expect("valid").template.restart.condition, RestartCondition::None);
         job.create.flags.restart_condition = Some(crate::args::ConditionArg::Any);
-        let problems = created(&job).expect_err("it would never end").problems;
+        let problems = created(&job, &Local).expect_err("it would never end").problems;
         assert_eq!(problems[0].path, "template.restart.condition");
     }
 
@@ -249,7 +261,7 @@ mod tests {
             let text = format!("name = 'a'\n[template]\ncontainer.image = 'a:1'\n{restart}");
             std::fs::write(&path, text).expect("written");
             let create = Create { file: Some(path.clone()), ..Create::default() };
-            created(&JobCreate { create, ..JobCreate::default() })
+            created(&JobCreate { create, ..JobCreate::default() }, &Local)
         };
         assert_eq!(of("").expect("valid").template.restart.condition, RestartCondition::None);
         let problems = of("restart.condition = 'any'").expect_err("it would never end").problems;
@@ -267,7 +279,7 @@ mod tests {
             },
             create: Create { image: Some("a:1".into()), ..Create::default() },
         };
-        let problems = created(&wrong).expect_err("wrong").problems;
+        let problems = created(&wrong, &Local).expect_err("wrong").problems;
         let paths: Vec<&str> = problems.iter().map(|problem| problem.path.as_str()).collect();
         assert_eq!(paths, ["--name", "--deadline", "mode.replicated", "template.restart.max_attempts"]);
     }

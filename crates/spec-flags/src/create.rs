@@ -5,19 +5,23 @@ use std::path::PathBuf;
 use declaration::Problems;
 use model::service::{Mode, ServiceSpec, item::ItemKind};
 
-use super::{constraint, env_file, env_pair, file, flags, security, spread};
+use super::{constraint, file, flags, security, spread};
 use crate::{
+    InputError,
     args::{Create, CreateLists, ModeArg},
-    exit::Failure,
     value::{self, Published},
+};
+use crate::{
+    Source,
+    env::{env_file, env_pair},
 };
 
 /// The declaration that a command line describes, valid.
 ///
 /// # Errors
 /// Everything that is wrong with the flags, the file, or the whole.
-pub fn spec(create: &Create) -> Result<ServiceSpec, Failure> {
-    let (spec, problems) = draft(create, ServiceSpec::default())?;
+pub fn spec(create: &Create, source: &dyn Source) -> Result<ServiceSpec, InputError> {
+    let (spec, problems) = draft(create, ServiceSpec::default(), source)?;
     Ok(problems.finish_spec(spec)?)
 }
 
@@ -25,9 +29,13 @@ pub fn spec(create: &Create) -> Result<ServiceSpec, Failure> {
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn draft(create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problems), Failure> {
+pub fn draft(
+    create: &Create,
+    base: ServiceSpec,
+    source: &dyn Source,
+) -> Result<(ServiceSpec, Problems), InputError> {
     let mut spec = match &create.file {
-        Some(path) => file::load(path)?.spec,
+        Some(path) => file::load(path, source)?.spec,
         None => base,
     };
     let mut problems = Problems::default();
@@ -51,7 +59,7 @@ pub fn draft(create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problem
         (Some(ModeArg::Replicated), Mode::Global) => spec.mode = Mode::default(),
         _ => {}
     }
-    lists(&create.lists, &mut spec, &mut problems);
+    lists(&create.lists, &mut spec, &mut problems, source);
     // To docker this is the first device.
     for kind in create.flags.security.device.iter().filter_map(|text| text.strip_suffix("=0")) {
         if !spec.template.container.counted.contains_key(kind) {
@@ -70,12 +78,12 @@ pub fn draft(create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problem
     Ok((spec, problems))
 }
 
-fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems) {
+fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems, source: &dyn Source) {
     let container = &mut spec.template.container;
     for path in &lists.env_file {
-        container.env.extend(env_file(path, problems, None));
+        container.env.extend(env_file(path, problems, None, source));
     }
-    container.env.extend(problems.all("--env", &lists.env, env_pair));
+    container.env.extend(problems.all("--env", &lists.env, |text| env_pair(text, source)));
     spec.labels.extend(problems.all("--label", &lists.label, value::pair));
     container.labels.extend(problems.all("--container-label", &lists.container_label, value::pair));
     let mut mounts = problems.all("--mount", &lists.mount, value::mount);

@@ -8,10 +8,10 @@ use serde_saphyr::{
     granit_parser::{Event, Parser, ScalarStyle, Tag},
 };
 
-use crate::exit::without_excerpt;
+use crate::without_excerpt;
 
 /// What to write in place of an unquoted value with this tag, if anything.
-type Spelling = fn(&str, Option<&Tag>) -> Option<String>;
+pub type Spelling = fn(&str, Option<&Tag>) -> Option<String>;
 
 /// The text with unquoted values of one word spelled anew; keys and the numbers of lines stay. From
 /// a syntax error on nothing is changed: the reader will name it.

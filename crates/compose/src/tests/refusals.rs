@@ -3,13 +3,13 @@
 use super::*;
 
 /// A stack whose service `a` has these keys, with more at the top level.
-fn with(keys: &str, top: &str) -> Result<Stack, Failure> {
+fn with(keys: &str, top: &str) -> Result<Stack, InputError> {
     stack_of(&format!("services:\n  a: {{ image: 'a:1', {keys} }}\n{top}"))
 }
 
 /// Checks that there is one problem, at `path`, which names the file and gives `advice`.
 #[track_caller]
-fn check_refused(result: Result<Stack, Failure>, path: &str, advice: &str) {
+fn check_refused(result: Result<Stack, InputError>, path: &str, advice: &str) {
     let problems = result.expect_err(path).problems;
     let [problem] = &problems[..] else { panic!("{path}: {problems:?}") };
     assert_eq!(problem.path, path);

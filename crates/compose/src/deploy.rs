@@ -11,7 +11,7 @@ use super::{
     device,
     section::{Section, Verdict, scalar},
 };
-use crate::value;
+use spec_flags::value;
 
 pub(super) fn restart(section: &mut Section<'_>, restart: &mut RestartPolicy) {
     let Some(text) = section.text("restart").filter(|text| !text.is_empty()) else { return };

@@ -5,9 +5,10 @@ use model::service::{RestartCondition, ServiceSpec, cron::CronSpec, job::JobPoli
 use serde_json::Value;
 
 use super::section::{Section, Verdict, scalar};
-use crate::{
+use spec_flags::InputError;
+use spec_flags::{
     args::{Create, CronSet, OnLostArg, SpecFlags},
-    spec, value,
+    value,
 };
 
 /// The section for what Compose cannot say.
@@ -22,10 +23,10 @@ pub(super) fn own_flags(
     let mut create: Create = parsed(flags)?;
     keep_needs(&mut create.flags, spec);
     keep_names(&mut create, spec);
-    let (changed, problems) =
-        spec::create::draft(&create, spec.clone()).map_err(|failure| failure.to_string())?;
+    let (changed, problems) = spec_flags::create::draft(&create, spec.clone(), service.notes.source)
+        .map_err(|failure| failure.to_string())?;
     note_dropped(&create, spec, &changed, service);
-    problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
+    problems.finish(changed).map_err(|problems| InputError::from(problems).to_string())
 }
 
 /// Refuses the keys of a service that `file` in its `x-orch` would replace.
@@ -75,7 +76,8 @@ pub(super) fn scheduled(flags: Value, spec: &ServiceSpec, service: &Section<'_>)
     if restart.condition != RestartCondition::Any || restart.max_attempts.is_some() {
         super::retry_as_job(restart, &service.path, service.notes);
     }
-    let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
+    let cron =
+        spec_flags::job::cron(&set, base, service.notes.source).map_err(|failure| failure.to_string())?;
     note_dropped(&set.create, spec, &cron.job, service);
     if !spec.ports.is_empty() {
         service.notes.problem(&service.at("ports"), "a scheduled job cannot publish ports; remove ports");
@@ -110,7 +112,7 @@ fn note_dropped(create: &Create, before: &ServiceSpec, after: &ServiceSpec, serv
         service.notes.remark(&service.at(OWN), Verdict::Mapped(text.to_owned()));
     }
     let (before, after) = (&before.template.container.runtime, &after.template.container.runtime);
-    for text in spec::runtime::dropped(&create.flags.runtime, before, after) {
+    for text in spec_flags::runtime::dropped(&create.flags.runtime, before, after) {
         service.notes.problem(&service.at(OWN), format!("{text}; write the whole list in one place"));
     }
 }
