@@ -60,7 +60,7 @@ pub async fn run(session: &Session, command: ImportCommand) -> Result<Code, Fail
     let mut steps = import.networks().await?;
     steps.extend(import.items().await?);
     steps.extend(import.labels().await?);
-    let (services, replicas) = import.services().await?;
+    let (services, replicas) = import.services(&steps).await?;
     steps.extend(services);
     session.print(&steps, || {
         let mut table = Table::new(["KIND", "NAME", "", "REMARK"]);
@@ -228,10 +228,17 @@ impl Import {
         if there.contains(&name) {
             return Ok(Step { kind, name, what: "there", remarks: Vec::new() });
         }
-        if self.dry_run && kind != "service" {
-            return Ok(Step { kind, name, what: "create", remarks: Vec::new() });
-        }
-        let query = if self.dry_run { "?dry-run=1" } else { "" };
+        self.post(kind, name, declared, self.dry_run).await
+    }
+
+    async fn post(
+        &self,
+        kind: &'static str,
+        name: String,
+        declared: &Value,
+        dry_run: bool,
+    ) -> Result<Step, Failure> {
+        let query = if dry_run { "?dry-run=1" } else { "" };
         let (status, answer) = self.client.post(&format!("/{kind}s/create{query}"), declared).await?;
         let warnings = answer["Warnings"].as_array().into_iter().flatten().chain([&answer["Warning"]]);
         let said =
@@ -348,8 +355,35 @@ impl Import {
         Ok(steps)
     }
 
-    /// Services, and how many replicas those had that are made without.
-    async fn services(&self) -> Result<(Vec<Step>, Vec<String>), Failure> {
+    /// Whether the managers would accept a service with all its replicas, after the `earlier` steps.
+    async fn predict(&self, name: String, mut spec: Value, earlier: &[Step]) -> Result<Step, Failure> {
+        let mut lacking = Vec::new();
+        for (kind, list, key) in [
+            ("network", "/Networks", "Target"),
+            ("config", "/ContainerSpec/Configs", "ConfigName"),
+            ("secret", "/ContainerSpec/Secrets", "SecretName"),
+        ] {
+            let Some(Value::Array(entries)) = spec["TaskTemplate"].pointer_mut(list) else { continue };
+            // The managers are asked only about what exists; the rest has rows of its own.
+            entries.retain(|entry| {
+                match earlier.iter().find(|step| step.kind == kind && entry[key] == step.name) {
+                    Some(step) if step.what == "create" => !self.dry_run,
+                    Some(step) if step.what != "there" => {
+                        lacking.push(format!("it needs {kind} {}", step.name));
+                        false
+                    }
+                    _ => true,
+                }
+            });
+        }
+        let step = self.post("service", name, &spec, true).await?;
+        let what = if lacking.is_empty() { step.what } else { "refused" };
+        Ok(Step { what, remarks: [lacking, step.remarks].concat(), ..step })
+    }
+
+    /// Services, and how many replicas those had that are made without. Each is first checked as it runs in the Swarm,
+    /// also one that is not imported now, so that no refusal comes after the Swarm's stack is gone.
+    async fn services(&self, earlier: &[Step]) -> Result<(Vec<Step>, Vec<String>), Failure> {
         let rows: Vec<ServiceRow> = self.client.ask(Request::ListServices).await?;
         let there: Vec<String> = rows.iter().map(|row| row.service.spec.name.clone()).collect();
         let (mut steps, mut replicas) = (Vec::new(), Vec::new());
@@ -357,22 +391,17 @@ impl Import {
         {
             let name = text(service, "/Spec/Name");
             let mut spec = self.swarm.spec_of(service);
+            if !there.contains(&name) {
+                let predicted = self.predict(name.clone(), spec.clone(), earlier).await?;
+                if predicted.what == "refused" {
+                    steps.push(predicted);
+                    continue;
+                }
+            }
             if ["ReplicatedJob", "GlobalJob"].iter().any(|mode| spec["Mode"].get(mode).is_some()) {
                 let remarks = vec!["it is a job, and would run a second time".to_owned()];
                 steps.push(Step { kind: "service", name, what: "skipped", remarks });
                 continue;
-            }
-            if self.dry_run
-                && let Some(Value::Object(template)) = spec.get_mut("TaskTemplate")
-            {
-                // But for the host's network they have rows of their own, and may not be there yet.
-                if let Some(Value::Array(networks)) = template.get_mut("Networks") {
-                    networks.retain(|network| network["Target"] == "host");
-                }
-                let container = template.get_mut("ContainerSpec").and_then(Value::as_object_mut);
-                container
-                    .into_iter()
-                    .for_each(|container| container.retain(|key, _| key != "Secrets" && key != "Configs"));
             }
             let count = spec.pointer("/Mode/Replicated/Replicas").map(|count| format!("{name}={count}"));
             // An import before this one may have made it.
@@ -390,7 +419,10 @@ impl Import {
                 };
                 *count = json!(0);
             }
-            let step = self.create("service", &there, name, &spec).await?;
+            let step = match self.dry_run && !there.contains(&name) {
+                true => self.predict(name, spec, earlier).await?,
+                false => self.create("service", &there, name, &spec).await?,
+            };
             replicas.extend(count.filter(|_| waits && step.what != "refused"));
             steps.push(step);
         }

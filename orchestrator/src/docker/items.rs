@@ -41,7 +41,9 @@ pub fn routes(path: &str, kind: ItemKind) -> Router<Arc<Control>> {
         )
         .route(
             &format!("/{path}/create"),
-            post(async move |caller: Caller, body: Body| create(caller, kind, body).await),
+            post(async move |caller: Caller, params: Params, body: Body| {
+                create(caller, kind, params, body).await
+            }),
         )
         .route(
             &format!("/{path}/{{id}}"),
@@ -77,11 +79,21 @@ async fn inspect(caller: Caller, kind: ItemKind, id: String) -> Answered {
     Ok(Json(shown(&caller, item).await?))
 }
 
-async fn create(caller: Caller, kind: ItemKind, body: Body) -> Result<(StatusCode, Json<Value>), Refusal> {
+async fn create(
+    caller: Caller,
+    kind: ItemKind,
+    params: Params,
+    body: Body,
+) -> Result<(StatusCode, Json<Value>), Refusal> {
     let given = declaration(&caller, body).await?;
     let (spec, value) = read(kind, &given)?;
     let name = spec.name.clone();
-    change(&caller, Request::put(Object::Item { spec, value })).await.map_err(|error| match error.code {
+    let request = Request::put(Object::Item { spec, value });
+    if params.flag("dry-run") {
+        caller.ask(Request::Preview(Box::new(request))).await?;
+        return Ok((StatusCode::OK, Json(json!({}))));
+    }
+    change(&caller, request).await.map_err(|error| match error.code {
         ErrorCode::AlreadyExists => {
             ApiError::new(ErrorCode::AlreadyExists, message!(ItemExists { kind, name }))
         }

@@ -110,11 +110,15 @@ pub fn router(control: Arc<Control>) -> Router {
     })
 }
 
-/// Refuses a dry run that would be carried out: it is meant for our own API, on the same port.
+/// Refuses a dry run that would be carried out: it is meant for our own API, on the same port. Only
+/// `orchctl import` asks for one here, of what it would create.
 fn without_dry_run(request: Request) -> Result<Request, Refusal> {
     let uri = request.uri();
     let is_dry = uri.query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("dry-run")));
-    if is_dry && uri.path() != "/services/create" {
+    if is_dry
+        && !["/services/create", "/networks/create", "/configs/create", "/secrets/create"]
+            .contains(&uri.path())
+    {
         return Err(Refusal::new(StatusCode::BAD_REQUEST, "dry-run: the Docker API has none; use /v1/…"));
     }
     Ok(request)

@@ -73,16 +73,22 @@ pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
 }
 
 /// `POST /networks/create`
-pub async fn create(caller: Caller, body: Body) -> Result<(StatusCode, Json<Value>), Refusal> {
+pub async fn create(
+    caller: Caller,
+    params: Params,
+    body: Body,
+) -> Result<(StatusCode, Json<Value>), Refusal> {
     let (spec, warnings) = read(&declaration(&caller, body).await?)?;
     let name = spec.name.clone();
-    let created =
-        change(&caller, Request::put(Object::Network(spec))).await.map_err(|error| match error.code {
-            ErrorCode::AlreadyExists => {
-                ApiError::new(ErrorCode::AlreadyExists, message!(NetworkExists { name }))
-            }
-            _ => error,
-        });
+    let request = Request::put(Object::Network(spec));
+    if params.flag("dry-run") {
+        caller.ask(Request::Preview(Box::new(request))).await?;
+        return Ok((StatusCode::OK, Json(json!({ "Warning": warnings.join("; ") }))));
+    }
+    let created = change(&caller, request).await.map_err(|error| match error.code {
+        ErrorCode::AlreadyExists => ApiError::new(ErrorCode::AlreadyExists, message!(NetworkExists { name })),
+        _ => error,
+    });
     let Outcome::Network { id } = created? else { return Err(unexpected().into()) };
     Ok((StatusCode::CREATED, Json(json!({ "Id": id, "Warning": warnings.join("; ") }))))
 }

@@ -23,11 +23,17 @@ fn list(path: &str) -> Value {
     web["Endpoint"] = json!({ "Ports": [{ "TargetPort": 80, "PublishedPort": 30007 }] });
     let mut job = service("shop_migrate", json!({ "ContainerSpec": { "Image": "db:1" } }));
     job["Spec"]["Mode"] = json!({ "ReplicatedJob": {} });
+    let proc = json!({ "Type": "bind", "Source": "/proc", "Target": "/host", "ReadOnly": true });
+    let mut exporter =
+        service("exporter", json!({ "ContainerSpec": { "Image": "exporter:1", "Mounts": [proc] } }));
+    exporter["Spec"]["Mode"] = json!({ "Global": {} });
+    exporter["Spec"]["Labels"] = json!({ "com.docker.stack.namespace": "metrics" });
     match path {
         "/networks/n2?scope=swarm" => json!({ "Id": "n2", "Name": "host", "Driver": "host" }),
         "/services" => json!([
             web,
             job,
+            exporter,
             service(
                 "shop_probe",
                 json!({ "ContainerSpec": { "Image": "probe:1" }, "Networks": [{ "Target": "n2" }] })
@@ -66,7 +72,30 @@ fn a_stack_comes_with_what_it_uses_and_is_told_how_to_start() {
     let import = |stack| ctl.say(&["import", "swarm", "--from", &from, "--stack", stack]);
     assert_eq!(import("shpo").code, 2);
     ctl.ok(&["policy", "set", "probe", "--service", "shop_probe", "--grant-network-host"]).expect("granted");
+    let rows = |words: &[&str]| {
+        let said = ctl.say(&[&["import", "swarm", "--json", "--from", &from], words].concat());
+        let steps: Vec<Value> = serde_json::from_str(&said.out).expect("JSON");
+
+        Vec::from_iter(
+            steps.iter().filter(|it| it["kind"] != "node").map(|it| (it["name"].clone(), it["what"].clone())),
+        )
+    };
+    assert_eq!(
+        rows(&["--stack", "metrics", "--dry-run"]),
+        [(json!("exporter"), json!("refused"))],
+        "it lacks a grant"
+    );
+    let predicted = rows(&["--stack", "shop", "--dry-run"]);
+    assert!(
+        predicted.contains(&(json!("shop_db"), json!("refused"))),
+        "its secret is missing: {predicted:?}"
+    );
     let first = import("shop");
+    for (name, what) in &predicted {
+        let row =
+            first.out.lines().map(|line| Vec::from_iter(line.split_whitespace())).find(|row| row[1] == name);
+        assert_eq!(row.expect("a row")[2], what, "{name}");
+    }
     assert!(first.code == 1 && first.out.contains("orchctl secret create pw"), "{first:?}");
     assert!(first.err.ends_with("orchctl scale shop_web=2 shop_probe=2"), "{first:?}");
     for remark in ["is a job", "node.role is dropped", "--availability drain h1", "label disk=ssd"] {
