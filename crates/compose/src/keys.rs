@@ -1,7 +1,7 @@
 //! Keys of the Compose specification that this cluster does not implement.
 //!
 //! Such a key is refused. The only exceptions are the `IGNORED_` tables: a key belongs there only
-//! if a container without it has the same data and the same access. docs/stacks.md lists them.
+//! if a container without it has the same data and the same access. docs/compose.md lists them.
 
 /// Keys, each with a text for the user.
 pub(super) type Keys = &'static [(&'static str, &'static str)];

@@ -59,7 +59,7 @@ pub use upload::Upload;
 use model::stack::NAMESPACE;
 
 /// Why a file without any text is [ignored](Verdict::Ignored).
-pub const EMPTY_FILE: &str = "the file is empty";
+const EMPTY_FILE: &str = "the file is empty";
 
 /// The variable that has the stack's name, and may give it.
 const PROJECT: &str = "COMPOSE_PROJECT_NAME";
@@ -113,6 +113,17 @@ pub struct Stack {
 }
 
 impl Stack {
+    /// # Errors
+    /// `prune` is asked for and a file is empty, as when the program that writes it has failed.
+    pub fn check_prune(&self, prune: bool) -> Result<(), InputError> {
+        let is_empty = |it: &&Remark| matches!(&it.verdict, Verdict::Ignored(why) if why == EMPTY_FILE);
+        self.remarks.iter().find(is_empty).filter(|_| prune).map_or(Ok(()), |Remark { path, .. }| {
+            Err(InputError::invalid(format!(
+                "{path} is empty, and --prune would remove what it has declared; nothing was changed"
+            )))
+        })
+    }
+
     /// What the managers get.
     pub fn spec(&self) -> StackSpec {
         let item = |file: &StackFile| {

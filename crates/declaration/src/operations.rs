@@ -1,9 +1,12 @@
 //! The operations of the HTTP API that do not declare, read or delete an object, with their inputs and
 //! answers. The managers' routes and `proto/openapi.json` both come from this table.
 
+mod stacks;
+
 use std::{net::Ipv4Addr, time::Duration};
 
 use model::access::Scope;
+pub use model::stack::StackRollback;
 use model::{
     access::{Verb, deployer::DeployVerb, identity::JoinRole},
     cluster::{Ownership, PullBound, declared::Unit},
@@ -19,6 +22,7 @@ use model::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
+pub use self::stacks::{DeployStack, StackDiff, Stacks, StartedDeployment};
 use crate::{Problems, find_unknown, read_units};
 
 /// Calls a macro with a row for each operation: its summary, method, path, handler, input and answer.
@@ -52,6 +56,12 @@ macro_rules! with_operations {
             "Read which replicas a rebalance would move" get "/rebalance" preview_rebalance(NoInput) -> json<model::request::Preview>;
             "Move replicas to nodes that suit them better" post "/rebalance" rebalance(NoInput) -> accepted;
             "Read how a service is reached" get "/services/{name}/endpoints" read_endpoints(NoInput) -> json<model::request::EndpointsView>;
+            "List stacks" get "/stacks" list_stacks(NoInput) -> json<$crate::operations::Stacks>;
+            "Read a stack with its revisions, services and drift" get "/stacks/{name}" read_stack(NoInput) -> json<model::stack::StackView>;
+            "Begin to deploy Compose files" put "/stacks/{name}" deploy_stack(DeployStack) -> json<$crate::operations::StartedDeployment>;
+            "Read what a deployment of Compose files would do" post "/stacks/{name}/diff" diff_stack(DeployStack) -> json<$crate::operations::StackDiff>;
+            "Begin to roll a stack back" post "/stacks/{name}/rollback" roll_back_stack(StackRollback) -> json<$crate::operations::StartedDeployment>;
+            "Remove a stack; its volumes stay" delete "/stacks/{name}" remove_stack(NoInput) -> accepted;
             "Read what containers use" get "/stats" read_stats(ReadStats) -> lines;
             "Run a cron's job now" post "/crons/{name}/run" run_cron(NoInput) -> json<$crate::operations::StartedJob>;
             "Suspend a cron" post "/crons/{name}/suspend" suspend_cron(NoInput) -> accepted;

@@ -21,6 +21,8 @@ const PATHS: &[(&str, &str, &str)] = &[
     ("Deploy", "post", "/services/{name}/deploy"),
     ("SteerRollout", "post", "/services/{name}/promote"),
     ("RemoveService", "delete", "/services/{name}"),
+    ("Stack", "put", "/stacks/{name}"),
+    ("GetStacks", "get", "/stacks"),
     ("UpdateNode", "put", "/nodes/{name}"),
     ("RemoveNode", "delete", "/nodes/{name}"),
     ("CreateToken", "post", "/tokens"),

@@ -17,13 +17,8 @@ use crate::{
 pub(super) fn read(files: &ComposeFiles, prune: bool) -> Result<Stack, Failure> {
     let stack = compose::read(&options(files), &Local)?;
     tell(&stack.remarks);
-    let is_empty = |it: &&Remark| matches!(&it.verdict, Verdict::Ignored(why) if why == compose::EMPTY_FILE);
-    match stack.remarks.iter().find(is_empty).filter(|_| prune) {
-        Some(Remark { path, .. }) => Err(Failure::invalid(format!(
-            "{path} is empty, and --prune would remove what it has declared; nothing was changed"
-        ))),
-        None => Ok(stack),
-    }
+    stack.check_prune(prune)?;
+    Ok(stack)
 }
 
 /// `stack check`

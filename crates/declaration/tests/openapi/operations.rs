@@ -10,7 +10,9 @@ use super::{
 
 macro_rules! describe_all {
     ($($summary:literal $method:ident $path:literal $handler:ident($input:ident) -> $shape:ident $(<$answer:ty>)?;)*) => {
-        pub fn add(schemas: &mut Schemas, paths: &mut Map<String, Value>) {$(
+        pub fn add(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
+            paths.insert("/v1/stacks/{name}".to_owned(), stack_name());
+            $(
             let call = start::<declaration::operations::$input>(schemas, (stringify!($method), $path), stringify!($handler), $summary);
             let call = $shape $(::<$answer>)? (schemas, call);
             item(paths, $path)[stringify!($method)] = call.refused(CHANGES);
@@ -19,6 +21,14 @@ macro_rules! describe_all {
 }
 
 declaration::with_operations!(describe_all);
+
+/// Stacks are no kind of object, whose paths would describe the name.
+fn stack_name() -> Value {
+    json!({ "parameters": [{
+        "name": "name", "in": "path", "required": true, "description": "The stack's name.",
+        "schema": { "type": "string" }, "example": "shop",
+    }] })
+}
 
 /// A call with its input.
 fn start<Input: JsonSchema>(
@@ -29,7 +39,8 @@ fn start<Input: JsonSchema>(
 ) -> Call {
     let kind = declaration::kinds::all().find(|kind| path.split('/').nth(1) == Some(kind.path));
     let id = handler[..1].to_owned() + &camel(handler)[1..];
-    let call = Call::new(kind.map_or("cluster", |kind| kind.path), &id, summary);
+    let other = if path.starts_with("/stacks") { "stacks" } else { "cluster" };
+    let call = Call::new(kind.map_or(other, |kind| kind.path), &id, summary);
     let input = schemas.query::<Input>();
     let required = input["required"].as_array().cloned().unwrap_or_default();
     if !matches!(method, "get" | "delete") {

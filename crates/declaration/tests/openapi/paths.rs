@@ -269,7 +269,9 @@ pub fn tags() -> Value {
     let kinds = kinds(&mut Schemas::default());
     let kinds = kinds.iter().map(|(_, kind)| json!({ "name": kind.path, "description": kind.about }));
     let cluster = json!({ "name": "cluster", "description": "The cluster as a whole." });
-    std::iter::once(cluster).chain(kinds).collect()
+    let stacks =
+        json!({ "name": "stacks", "description": "Applications from Compose files, deployed as a whole." });
+    [cluster, stacks].into_iter().chain(kinds).collect()
 }
 
 pub fn all(schemas: &mut Schemas) -> Map<String, Value> {

@@ -3,6 +3,7 @@
 
 mod access;
 mod cluster;
+mod stacks;
 mod volumes;
 mod workloads;
 
@@ -22,7 +23,7 @@ use model::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use self::{access::*, cluster::*, volumes::*, workloads::*};
+use self::{access::*, cluster::*, stacks::*, volumes::*, workloads::*};
 use super::{Answered, Nothing, Params, Path, body, invalid, json, json_lines as stream_lines, objects};
 use crate::{
     grpc::control::Control,
