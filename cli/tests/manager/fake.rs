@@ -74,6 +74,11 @@ impl Manager {
         }
     }
 
+    /// The watches that are open.
+    pub fn watches(&self) -> usize {
+        self.events.receiver_count()
+    }
+
     /// What was asked so far, watches and logs left out.
     pub fn asked(&self) -> Vec<(u64, Request)> {
         self.asked.lock().expect("no panic").clone()
@@ -325,6 +330,6 @@ pub fn task_runs(index: u64, id: TaskId) -> Event {
     )
 }
 
-fn event(index: u64, kind: EventKind) -> Event {
+pub fn event(index: u64, kind: EventKind) -> Event {
     Event { revision: Revision { index, ordinal: 0 }, at: ClusterTime(0), kind, message: Message::NONE }
 }

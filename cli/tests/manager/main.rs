@@ -7,6 +7,7 @@ mod interruptions;
 mod nodes;
 mod objects;
 mod refusals;
+mod stacks;
 
 use std::{
     process::Stdio,

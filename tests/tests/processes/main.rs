@@ -29,9 +29,12 @@ mod rest_operations;
 mod scripts;
 mod secrets;
 mod stack_edits;
+mod stack_history;
+mod stack_http;
+mod stack_kills;
 mod stack_ports;
-#[cfg(test)]
 mod stack_prunes;
+mod stack_teams;
 mod teams;
 mod tokens;
 mod trust;

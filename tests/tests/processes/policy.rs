@@ -109,7 +109,7 @@ fn a_stack_is_judged_before_it_changes_and_makes_room_in_its_quota_first() {
     let is_refused_untouched = |services| {
         let declared = || ctl.ok(&["service", "inspect", "--spec", "s_b"]).expect("it is there");
         let (before, said) = (declared(), deploy(services));
-        assert!(said.code == 4 && said.err.contains("no service of the stack was changed"), "{said:?}");
+        assert!(said.code == 4 && said.err.contains("nothing of stack s was changed"), "{said:?}");
         assert_eq!(declared(), before);
     };
     assert_eq!(deploy(&[("a", 1, "old/web:1"), ("b", 2, "old/web:1")]).code, 0);
@@ -128,8 +128,7 @@ fn a_stack_is_judged_before_it_changes_and_makes_room_in_its_quota_first() {
     is_refused_untouched(&[("b", 0, "old/web:1"), ("c", 3, "old/web:1")]);
     policy(&["--image", "registry.example/mx/*"]);
     is_refused_untouched(&[("b", 1, "mx/web:2"), ("c", 2, "old/web:2")]);
-    let refusals =
-        ctl.ok(&["audit", "ls", "--verdict", "refused", "--object", "service/s_c"]).expect("a list");
+    let refusals = ctl.ok(&["audit", "ls", "--verdict", "refused", "--object", "stack/s"]).expect("a list");
     assert!(refusals.contains("require.images"), "{refusals}");
 }
 

@@ -291,9 +291,9 @@ fn new_value_in_a_stack_comes_and_goes_with_the_release_of_its_deployment() {
     stack("deploy", (1, "two", "a=1"));
     has(1, 2);
     stack("deploy", (1, "two", "a=2"));
-    let refused = ctl.say(&["stack", "rollback", "app"]);
-    assert!(refused.code != 0 && refused.err.contains("deploy the files of before"), "{refused:?}");
+    ctl.ok(&["stack", "rollback", "app"]).expect("only the label goes back");
     has(1, 2);
+    assert_eq!(crate::stack_history::spec(&cluster, "app_web")["labels"]["a"], "1");
 }
 
 #[test]
@@ -321,15 +321,16 @@ fn a_job_of_a_stack_runs_again_for_a_config_and_a_left_out_profile_changes_nothi
 }
 
 #[test]
-fn what_a_refused_first_deployment_leaves_is_removed() {
+fn a_refused_first_deployment_leaves_nothing() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
     let text = "services: { web: { image: 'app:1', configs: [c], cap_add: [NET_ADMIN] } }\n\
                 configs: { c: { content: one } }";
     std::fs::write(&file, text).expect("written");
     assert_eq!(ctl.say(&["stack", "deploy", "-c", file.to_str().expect("text"), "app"]).code, 4);
-    ctl.ok(&["stack", "rm", "app"]).expect("removed");
-    assert_eq!(ctl.ok(&["config", "ls", "--quiet"]).expect("listed").trim(), "");
+    for kind in ["config", "network", "stack"] {
+        assert_eq!(ctl.ok(&[kind, "ls", "--quiet"]).expect("listed").trim(), "", "{kind}");
+    }
     assert!(ctl.say(&["stack", "rm", "app"]).err.contains("there is no stack"));
 }
 
@@ -337,35 +338,29 @@ fn what_a_refused_first_deployment_leaves_is_removed() {
 fn a_rollback_leaves_no_stack_between_two_deployments() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
-    let deploy = |web: u32, db: u32, replicas: u32| {
-        let service = |image| format!("{{ image: 'app:{image}', deploy: {{ replicas: {replicas} }} }}");
-        let text = format!("services: {{ web: {}, db: {} }}", service(web), service(db));
-        std::fs::write(&file, text).expect("written");
-        let wait = if replicas == 0 { "--quiet" } else { "--detach" };
-        ctl.ok(&["stack", "deploy", wait, "-c", file.to_str().expect("text"), "app"]).expect("deployed");
+    let deploy = |web: u32, db: u32| {
+        let service = |image| format!("{{ image: 'app:{image}', deploy: {{ replicas: 0 }} }}");
+        std::fs::write(&file, format!("services: {{ web: {}, db: {} }}", service(web), service(db)))
+            .expect("written");
+        ctl.ok(&["stack", "deploy", "-c", file.to_str().expect("text"), "app"]).expect("deployed");
     };
-    let is_refused = |code, why: &str| {
-        let declared = || ctl.ok(&["stack", "export", "app"]).expect("declarations");
-        let (before, said) = (declared(), ctl.say(&["stack", "rollback", "--detach", "app"]));
-        assert!(said.code == code && said.err.contains(why), "{why}: {said:?}");
-        assert_eq!(declared(), before, "{why}");
+    let rolls_back_to = |expected: [&str; 2]| {
+        ctl.ok(&["stack", "rollback", "app"]).expect("rolled back");
+        let image =
+            |name| crate::stack_history::spec(&cluster, name)["template"]["container"]["image"].clone();
+        assert_eq!(["app_web", "app_db"].map(image), expected);
     };
-    deploy(1, 1, 0);
-    deploy(2, 2, 0);
-    deploy(3, 2, 0);
-    ctl.ok(&["stack", "rollback", "app"]).expect("back");
-    is_refused(1, "was rolled back already");
+    deploy(1, 1);
+    deploy(2, 2);
+    deploy(3, 2);
+    rolls_back_to(["app:2", "app:2"]);
+    rolls_back_to(["app:1", "app:1"]);
 
-    deploy(4, 4, 0);
-    ctl.ok(&["deploy", "app_web", "--image", "app:5"]).expect("a release beside the stack");
-    is_refused(5, "has had a release since");
-
-    // Without a node no replica starts, so no rollout ends.
-    ctl.ok(&["stack", "rm", "app"]).expect("removed");
-    deploy(6, 6, 1);
-    deploy(7, 6, 1);
-    ctl.ok(&["deploy", "abort", "--detach", "app_web"]).expect("on its way back");
-    is_refused(5, "orchctl deploy status app_web");
+    deploy(4, 4);
+    ctl.ok(&["deploy", "app_web", "--image", "app:5"]).expect("an image from a pipeline");
+    let recorded = || ctl.ok(&["stack", "history", "app"]).ok().filter(|it| it.contains("image of app_web"));
+    cluster.ask("its revision", PATIENCE, recorded).expect("recorded");
+    rolls_back_to(["app:4", "app:4"]);
 }
 
 #[test]
@@ -450,11 +445,11 @@ fn a_team_takes_no_stack_of_another_and_removes_no_half_of_one() {
     };
     admin.ok(&deploy("web", "mx")).expect("deployed");
     let said = bob.say(&deploy("api", "em"));
-    assert!(said.code == 4 && said.err.contains("stack app that is not yours"), "{said:?}");
+    assert!(said.code == 4 && said.err.contains("which is another team's"), "{said:?}");
 
     admin.ok(&deploy("api", "em")).expect("an admin may mix them");
     let said = bob.say(&["stack", "rm", "app"]);
-    assert!(said.code == 4 && said.err.contains("nothing of stack app was removed"), "{said:?}");
+    assert!(said.code == 4 && said.err.contains("may not remove stack"), "{said:?}");
     admin.ok(&["service", "inspect", "app_api"]).expect("it is still there");
 }
 
@@ -471,14 +466,14 @@ fn a_stack_goes_back_past_a_migration_only_when_asked_to() {
     };
     assert_eq!(deploy(1).code, 0);
     let failed = deploy(2);
-    assert!(failed.code == 3 && failed.err.contains("app_web --keep-migration"), "{failed:?}");
+    assert!(failed.code == 3 && failed.err.contains("revision 2 is paused"), "{failed:?}");
     let refused = ctl.say(&["stack", "rollback", "app"]);
     assert!(refused.code == 2 && refused.err.contains("came with a migration"), "{refused:?}");
     ctl.ok(&["stack", "rollback", "app", "--keep-migration"]).expect("back");
 }
 
 #[test]
-fn a_port_that_moves_in_a_stack_and_the_logs_of_its_cron_are_refused_with_the_way_to_them() {
+fn two_services_exchange_ports_and_the_logs_of_a_cron_are_refused_with_the_way_to_them() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
     let deploy = |of_a: u16, of_b: u16| {
@@ -490,7 +485,8 @@ fn a_port_that_moves_in_a_stack_and_the_logs_of_its_cron_are_refused_with_the_wa
     };
     assert_eq!(deploy(8080, 8081).code, 0);
     let swapped = deploy(8081, 8080);
-    assert!(swapped.code == 5 && swapped.err.contains("deploy once with it on neither"), "{swapped:?}");
+    assert_eq!(swapped.code, 0, "{swapped:?}");
+    assert_eq!(crate::stack_history::spec(&cluster, "app_a")["ports"][0]["published"], 8081);
     let logs = ctl.say(&["logs", "app-dump"]);
     assert!(logs.code == 1 && logs.err.contains("orchctl cron inspect app-dump"), "{logs:?}");
 }
@@ -513,7 +509,7 @@ fn a_rollback_leads_neither_to_an_old_secret_nor_to_one_that_never_worked() {
 }
 
 #[test]
-fn a_stack_that_fails_goes_back_only_when_its_migration_has_ended() {
+fn a_stack_that_fails_lets_its_migration_end_and_then_pauses() {
     let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
     let deploy = |image: u32, command: &str| {
@@ -528,7 +524,9 @@ fn a_stack_that_fails_goes_back_only_when_its_migration_has_ended() {
     assert_eq!(deploy(1, "").code, 0);
     let failed = deploy(2, "command: [work, '1500', '1']");
     assert!(
-        failed.code == 3 && failed.err.contains("when the migration of shop_app has ended"),
+        failed.code == 3
+            && failed.err.contains("shop_app.hook: completed")
+            && failed.err.contains("stack rollback shop --keep-migration"),
         "{failed:?}"
     );
 }

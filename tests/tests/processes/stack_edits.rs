@@ -6,6 +6,7 @@ use std::thread;
 use tests::cluster::{Cluster, Plan, ctl::Said};
 
 use crate::PATIENCE;
+use crate::stack_history::spec;
 
 /// Deploys stack `s`. Each service is its name and its fields; it has an image, and no replicas
 /// unless it says `deploy`.
@@ -31,7 +32,7 @@ fn id(cluster: &Cluster, service: &str) -> String {
 }
 
 #[test]
-fn renamed_service_needs_prune_and_no_rollback_goes_on_without_it() {
+fn renamed_service_needs_prune_and_a_rollback_restores_it() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (port, [old, new]) = ("ports: ['8080:80']", ["environment: [DB=db]", "environment: [DB=maria]"]);
     ends(deploy(&cluster, &[("db", port), ("web", old)], &[]), 0, "");
@@ -40,16 +41,16 @@ fn renamed_service_needs_prune_and_no_rollback_goes_on_without_it() {
     ends(deploy(&cluster, &global, &["--prune"]), 2, "stays replicated or global");
     assert_eq!(id(&cluster, "s_db"), db, "it was not removed for nothing");
     let renamed = [("maria", port), ("web", new)];
-    let said = deploy(&cluster, &renamed, &[]);
-    assert!(
-        said.code != 0 && said.err.contains("s_db is not declared any more, and has a volume"),
-        "{said:?}"
-    );
+    ends(deploy(&cluster, &renamed, &[]), 5, "deploy with --prune to make room");
     ends(deploy(&cluster, &renamed, &["--prune"]), 0, "");
     ends(deploy(&cluster, &renamed, &[]), 0, "is as declared");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "has ended service s_db");
-    let waiting = [("third", "ports: ['8080:80'], deploy: { replicas: 1 }"), ("web", new)];
-    ends(deploy(&cluster, &waiting, &["--prune", "--timeout", "3s"]), 7, "s_maria is gone already");
+    ends(
+        cluster.ctl().say(&["stack", "rollback", "s"]),
+        0,
+        "s_maria is not declared any more and was removed",
+    );
+    assert_eq!(spec(&cluster, "s_db")["ports"][0]["published"], 8080);
+    assert_eq!(spec(&cluster, "s_web")["template"]["container"]["env"]["DB"], "db");
 }
 
 #[test]
@@ -85,14 +86,16 @@ fn a_label_that_a_network_does_not_get_is_told() {
 }
 
 #[test]
-fn no_rollback_leads_to_a_release_that_needs_what_is_gone() {
+fn a_rollback_restores_a_dependency_that_is_gone() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let alone = ("web", "environment: [A=1]");
     ends(deploy(&cluster, &[("db", ""), ("web", "depends_on: [db]")], &[]), 0, "");
     ends(deploy(&cluster, &[("db", ""), alone], &[]), 0, "");
-    // By hand: a prune would be noted, and refuse the rollback by itself.
+
     cluster.ctl().ok(&["service", "rm", "s_db"]).expect("removed");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "s_web do without s_db, which is gone");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_db");
+    assert_eq!(spec(&cluster, "s_web")["needs"][0], "s_db");
+    id(&cluster, "s_db");
 }
 
 #[test]
@@ -102,14 +105,14 @@ fn rollback_leaves_no_alias_or_port_without_its_service() {
         ["live", "idle"].map(|alias| format!("networks: {{ default: {{ aliases: [{alias}] }} }}"));
     ends(deploy(&cluster, &[("blue", &live), ("green", &idle)], &[]), 0, "");
     ends(deploy(&cluster, &[("blue", &idle), ("green", &format!("{live}, environment: [A=1]"))], &[]), 0, "");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "only s_green can go back");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "");
+    assert!(spec(&cluster, "s_blue")["aliases"].to_string().contains("live"));
+    assert!(spec(&cluster, "s_green")["aliases"].to_string().contains("idle"));
     let port = "ports: ['8080:80']";
     ends(deploy(&cluster, &[("green", port)], &["--prune"]), 0, "");
     ends(deploy(&cluster, &[("green", "environment: [A=2]"), ("new", port)], &[]), 0, "");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "between s_new and s_green");
-    let unrelated = [("green", "environment: [A=3], ports: ['8081:80']"), ("new", "ports: ['8082:80']")];
-    ends(deploy(&cluster, &unrelated, &[]), 0, "");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_new stays as it is");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_new is not declared any more");
+    assert_eq!(spec(&cluster, "s_green")["ports"][0]["published"], 8080);
 }
 
 #[test]
@@ -125,7 +128,7 @@ fn slow_deployment_does_not_prune_what_a_later_one_has_declared() {
         cluster.ctl().ok(&["scale", "s_slow=0"]).expect("its release is done");
         earlier.join().expect("it ends")
     });
-    ends(said, 5, "has changed service s_x meanwhile");
+    ends(said, 5, "revision 2 is superseded");
     id(&cluster, "s_x");
 }
 
@@ -151,22 +154,22 @@ fn failed_deployment_takes_back_only_its_own_changes() {
         ctl.ok(&["scale", "--detach", "s_a=3"]).expect("scaled");
         ctl.ok(&["service", "update", "--detach", "--label-add", "k=v", "s_a"]).expect("labelled");
         ctl.ok(&["deploy", "abort", "--detach", "s_slow"]).expect("it goes back");
+        let is_back = || Some(spec(&cluster, "s_a")).filter(|spec| spec["ports"][0]["published"] == 8080);
+        let spec = cluster.ask("the former port", PATIENCE, is_back).expect("it is restored");
+        assert_eq!(spec["mode"]["replicated"], 3);
+        assert_eq!(spec["labels"]["k"], "v");
+        ctl.ok(&["scale", "s_a=0"]).expect("it is ready");
     });
-    ends(said, 3, "s_a keeps what somebody has changed meanwhile");
-    let view = ctl.json(&["service", "inspect", "s_a"]).expect("it is there");
-    let spec = &view[0]["service"]["spec"];
-    assert_eq!(spec["ports"][0]["published"], 8080);
-    assert_eq!(spec["mode"]["replicated"], 3);
-    assert_eq!(spec["labels"]["k"], "v");
+    ends(said, 3, "revision 2 of stack s was rolled back");
 }
 
 #[test]
 fn prune_spares_what_was_made_or_declared_during_the_release() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let ctl = cluster.ctl();
-    let [early, late] = [3, 4].map(|hour| format!("x-orch: {{ schedule: '0 {hour} * * *' }}, deploy: {{}}"));
+    let early = "x-orch: { schedule: '0 3 * * *' }, deploy: {}";
     ends(
-        deploy(&cluster, &[("slow", ""), ("x", ""), ("c", &early), ("gone", &early), ("old", &early)], &[]),
+        deploy(&cluster, &[("slow", ""), ("x", ""), ("c", early), ("gone", early), ("old", early)], &[]),
         0,
         "",
     );
@@ -174,7 +177,19 @@ fn prune_spares_what_was_made_or_declared_during_the_release() {
         ctl.ok(&["cron", "rm", "s-gone"]).expect("removed");
         ctl.ok(&["service", "rm", "s_x"]).expect("removed");
         ctl.ok(&["service", "create", "--name", "s_x", "--replicas", "0", "app:1"]).expect("made");
-        ends(deploy(&cluster, &[("c", &late)], &[]), 0, "");
+        ctl.ok(&["cron", "rm", "s-c"]).expect("removed");
+        ctl.ok(&[
+            "cron",
+            "set",
+            "--name",
+            "s-c",
+            "--label",
+            "com.docker.stack.namespace=s",
+            "--schedule",
+            "0 4 * * *",
+            "app:1",
+        ])
+        .expect("made");
         ctl.ok(&["scale", "s_slow=0"]).expect("its release is done");
     });
     ends(said, 0, "cron s-old is not declared any more and was removed");
@@ -196,7 +211,7 @@ fn replacing_a_job_spares_what_has_taken_its_name_during_the_release() {
         other = id(&cluster, "s_job");
         ctl.ok(&["scale", "s_slow=0"]).expect("its release is done");
     });
-    ends(said, 5, "exists already");
+    ends(said, 1, "exists already");
     assert_eq!(id(&cluster, "s_job"), other);
 }
 
@@ -211,7 +226,7 @@ fn way_back_spares_what_has_taken_the_name_of_a_removed_service() {
         other = id(&cluster, "s_db");
         ctl.ok(&["deploy", "abort", "--detach", "s_slow"]).expect("it goes back");
     });
-    ends(said, 3, "service s_db stays as it is");
+    ends(said, 3, "service s_db was changed or removed during the deployment");
     assert_eq!(id(&cluster, "s_db"), other);
 }
 
@@ -224,9 +239,9 @@ fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
     ends(deploy(&cluster, &[("web", &new(1)), ("old", "")], &["--detach"]), 0, "");
     ctl.ok(&["deploy", "pause", "s_web"]).expect("paused");
     let said = deploy(&cluster, &[("web", &new(1))], &prune);
-    assert!(!said.all().contains("goes back"), "{said:?}");
+    assert!(!said.all().contains("rolled back"), "{said:?}");
     ends(said, 3, "orchctl deploy resume s_web");
-    ends(deploy(&cluster, &[("web", &new(0))], &prune), 3, "goes back in part");
+    ends(deploy(&cluster, &[("web", &new(0))], &prune), 3, "is paused");
     id(&cluster, "s_old");
     let update = ["service", "update", "--update-progress-deadline", "60s", "--timeout", "30s", "s_web"];
     ends(ctl.say(&update), 3, "orchctl deploy resume s_web");
@@ -235,7 +250,7 @@ fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
 }
 
 #[test]
-fn release_that_was_paused_for_a_needed_one_goes_on_although_its_count_changes() {
+fn a_service_gets_no_release_when_its_dependency_is_rolled_back() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let ctl = cluster.ctl();
     let service = |replicas, more| format!("environment: [A=1], deploy: {{ replicas: {replicas} }}{more}");
@@ -243,10 +258,10 @@ fn release_that_was_paused_for_a_needed_one_goes_on_although_its_count_changes()
     ends(deploy(&cluster, &[("db", ""), ("web", "depends_on: [db]")], &[]), 0, "");
     let [db, web] = both(1);
     ends(deploy(&cluster, &[("db", &db), ("web", &web)], &["--detach"]), 0, "");
-    ctl.ok(&["deploy", "abort", "--timeout", "30s", "s_db"]).expect("it is back");
-    let is_paused =
-        || ctl.ok(&["why", "s_web"]).ok().filter(|why| why.contains("which it needs, has gone back"));
-    cluster.ask("the pause of web", PATIENCE, is_paused).expect("it is paused");
+    ctl.ok(&["deploy", "abort", "--detach", "s_db"]).expect("aborted");
+    let is_back = || ctl.ok(&["why", "s"]).ok().filter(|why| why.contains("revision 2 is rolled-back"));
+    cluster.ask("the rollback", PATIENCE, is_back).expect("it ends");
+    assert_eq!(cluster.service("s_web").expect("a service")["service"]["template"], 1);
     let [db, web] = both(0);
     ends(deploy(&cluster, &[("db", &db), ("web", &web)], &["--timeout", "30s"]), 0, "");
 }
@@ -324,12 +339,12 @@ fn rollback_after_a_failed_deployment_warns_or_with_once_leaves_the_good_one() {
     ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
     ends(deploy(&cluster, &[("web", "environment: [A=1]")], &[]), 0, "");
     let failing = "environment: [A=2], deploy: { replicas: 1 }, x-orch: { update-progress-deadline: 1s }";
-    ends(deploy(&cluster, &[("web", failing)], &["--timeout", "60s"]), 3, "goes back");
+    ends(deploy(&cluster, &[("web", failing)], &["--timeout", "60s"]), 3, "was rolled back");
     let ctl = cluster.ctl();
     let has_good = || ctl.ok(&["stack", "export", "s"]).expect("declarations").contains("A = \"1\"");
-    ends(ctl.say(&["stack", "rollback", "--once", "s"]), 0, "has gone back from its newest deployment");
+    ends(ctl.say(&["stack", "rollback", "--once", "s"]), 0, "was rolled back already");
     assert!(has_good());
-    ends(ctl.say(&["stack", "rollback", "s"]), 0, "this takes back the one before");
+    ends(ctl.say(&["stack", "rollback", "s"]), 0, "restores the good revision before the current one");
     assert!(!has_good());
 }
 
@@ -341,8 +356,8 @@ fn rollback_after_a_failed_deployment_takes_no_service_back_by_two() {
     ends(deploy(&cluster, &[("api", ""), ("web", new)], &[]), 0, "");
     ends(deploy(&cluster, &[("api", new), ("web", "environment: [A=1], ports: ['8080:80']")], &[]), 0, "");
     let failing = "environment: [A=2], deploy: { replicas: 1 }, x-orch: { update-progress-deadline: 1s }";
-    ends(deploy(&cluster, &[("api", new), ("web", failing)], &["--timeout", "60s"]), 3, "goes back");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_web stays as it is");
+    ends(deploy(&cluster, &[("api", new), ("web", failing)], &["--timeout", "60s"]), 3, "was rolled back");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_api");
     let declared = cluster.ctl().ok(&["stack", "export", "s"]).expect("declarations");
     assert_eq!(declared.matches("A = \"1\"").count(), 1, "{declared}");
 }
@@ -377,7 +392,7 @@ fn rollback_fails_when_another_release_takes_its_place() {
             .expect("updated");
         returning.join().expect("it ends")
     });
-    ends(said, 5, "another change of service s_web");
+    ends(said, 5, "service s_web was changed or removed during the deployment");
 }
 
 #[test]
@@ -426,7 +441,7 @@ fn change_by_hand_is_no_drift_once_the_files_have_it_and_are_deployed() {
 }
 
 #[test]
-fn service_against_a_newer_policy_keeps_its_drift_to_itself() {
+fn files_that_adopt_a_manual_change_need_no_update_that_a_newer_policy_would_refuse() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, services) = (cluster.ctl(), ["db", "web"].map(|name| (name, "environment: [A=1]")));
     ends(deploy(&cluster, &[("db", ""), ("web", "")], &[]), 0, "");
@@ -435,8 +450,7 @@ fn service_against_a_newer_policy_keeps_its_drift_to_itself() {
     }
     ctl.ok(&["policy", "set", "db", "--service", "s_db", "--image", "registry.example/*"]).expect("set");
     ends(deploy(&cluster, &services, &[]), 0, "is as declared");
-    let drift = ctl.say(&["stack", "drift", "s"]).all();
-    assert!(drift.contains("db was changed") && !drift.contains("web was changed"), "{drift}");
+    ends(ctl.say(&["stack", "drift", "s"]), 0, "is as it was deployed");
     let refusals = ctl.ok(&["audit", "ls", "--verdict", "refused"]).expect("a list");
     assert!(!refusals.contains("require.images"), "{refusals}");
 }
@@ -495,7 +509,7 @@ fn one_of_two_writers_gives_the_volume_up_or_is_pruned() {
     ends(said, 0, "s_side is not declared any more");
     ends(deploy(&cluster, &[("a", reads), ("db", ""), ("heir", writes)], &[]), 0, "");
     ends(cluster.ctl().say(&["service", "rollback", "s_db"]), 5, "service s_heir's by now");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "between s_heir and s_db");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_heir is not declared any more");
     // Services are listed by their random ids: most likely the giver stands before a taker.
     let names = ["v1", "v2", "v3", "v4", "v5"];
     let with_writer = |writer| names.map(|name| (name, if name == writer { writes } else { "" }));
@@ -530,7 +544,7 @@ fn no_service_goes_back_if_one_would_be_refused() {
     let heir =
         ["service", "create", "--name", "heir", "--replicas", "0", "--mount", "src=s_data,dst=/d", "app:1"];
     cluster.ctl().ok(&heir).expect("the volume is free");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "no service was changed");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 2, "nothing of stack s was changed");
     ends(deploy(&cluster, &[("db", ""), ("web", "environment: [A=1]")], &[]), 0, "is as declared");
 }
 
@@ -609,7 +623,7 @@ fn secret_that_another_stack_mounts_keeps_nothing_else_of_a_removed_one() {
 }
 
 #[test]
-fn diff_and_failure_name_the_services_of_others_that_get_a_new_value() {
+fn diff_names_the_services_of_others_that_get_a_new_value_and_a_refusal_gives_them_none() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(deploy_below(&cluster, "s", "secrets: { key: { content: a } }", "secrets: [key]"), 0, "");
     ends(deploy_below(&cluster, "t", "secrets: { s_key: { external: true } }", "secrets: [s_key]"), 0, "");
@@ -617,9 +631,8 @@ fn diff_and_failure_name_the_services_of_others_that_get_a_new_value() {
                 services: { web: { image: 'app:1', secrets: [key], privileged: true } }";
     let run = |verb: &str| cluster.ctl().say_to(&["stack", verb, "-c", "-", "s"], text);
     ends(run("diff"), 0, "also those of t_web: at once");
-    let said = run("deploy");
-    let told = "secret s_key has gone to t_web, outside these files; that is not taken back";
-    assert!(said.code != 0 && said.err.contains(told), "{said:?}");
+    ends(run("deploy"), 4, "nothing of stack s was changed");
+    assert_eq!(spec(&cluster, "t_web")["template"]["container"]["secrets"][0]["version"], 1);
 }
 
 #[test]
@@ -650,21 +663,16 @@ fn check_warns_as_a_deployment_does() {
 }
 
 #[test]
-fn rollback_does_not_go_past_a_deployment_that_changed_only_a_job_or_a_cron() {
+fn rollback_does_not_go_past_a_deployment_that_changed_only_a_cron() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let deploy = |[web, job, hour]: [u8; 3]| {
+    for [web, hour] in [[1, 1], [2, 1], [2, 2]] {
         let web = format!("environment: [A={web}]");
-        let job = format!("deploy: {{ mode: replicated-job }}, command: ['{job}']");
         let cron = format!("x-orch: {{ schedule: '0 {hour} 1 1 *' }}, deploy: {{}}");
-        ends(deploy(&cluster, &[("web", &web), ("job", &job), ("dump", &cron)], &["--detach"]), 0, "");
-    };
-    let rollback = || cluster.ctl().say(&["stack", "rollback", "s"]);
-    [[1, 1, 1], [2, 1, 1], [2, 2, 1]].into_iter().for_each(deploy);
-    ends(rollback(), 5, "changed job s_job and no service");
-    [[3, 2, 1], [3, 2, 2]].into_iter().for_each(deploy);
-    ends(rollback(), 5, "changed cron s-dump and no service");
-    deploy([4, 3, 3]);
-    ends(rollback(), 0, "job s_job stays");
+        ends(deploy(&cluster, &[("web", &web), ("dump", &cron)], &[]), 0, "");
+    }
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "cron s-dump was set");
+    ends(cluster.ctl().say(&["cron", "ls"]), 0, "0 1 1 1 *");
+    assert_eq!(spec(&cluster, "s_web")["template"]["container"]["env"]["A"], "2");
 }
 
 #[test]
@@ -676,19 +684,12 @@ fn deployment_that_is_repeated_after_its_timeout_is_one_for_a_rollback() {
         let cron = format!("x-orch: {{ schedule: '0 {hour} 1 1 *' }}, deploy: {{}}");
         deploy(&cluster, &[("web", &web), ("dump", &cron)], more)
     };
-    let rollback = || cluster.ctl().say(&["stack", "rollback", "s", "--detach"]);
-    let cut_and_repeat = |files| {
-        ends(deploy(files, &["--timeout", "3s"]), 7, "");
-        ends(deploy(files, &["--detach"]), 0, "");
-    };
     ends(deploy([1, 1], &[]), 0, "");
-    cut_and_repeat([2, 2]);
-    ends(rollback(), 0, "cron s-dump stays as it is");
-    // What comes after the repetition is a deployment of its own again.
-    ends(deploy([3, 2], &[]), 0, "");
-    cut_and_repeat([4, 4]);
-    ends(deploy([4, 5], &["--detach"]), 0, "");
-    ends(rollback(), 5, "changed cron s-dump and no service");
+    ends(deploy([2, 2], &["--timeout", "3s"]), 7, "");
+    ends(deploy([2, 2], &["--detach"]), 0, "deploy revision 2");
+    ends(cluster.ctl().say(&["stack", "rollback", "s", "--with-counts"]), 0, "");
+    assert_eq!(spec(&cluster, "s_web")["template"]["container"]["env"]["A"], "1");
+    ends(cluster.ctl().say(&["cron", "ls"]), 0, "0 1 1 1 *");
 }
 
 #[test]
@@ -706,7 +707,7 @@ fn a_renamed_volume_is_told_with_the_way_to_its_data() {
     }
     let bind = "driver_opts: { type: none, o: bind, device: /srv/db }";
     ends(run("deploy", "maria", bind), 0, "gets directory /srv/db at /var/lib/mysql; its data");
-    ends(run("deploy", "maria", ""), 0, "its files stay in directory /srv/db");
+    ends(run("deploy", "maria", ""), 0, "its data stays in directory /srv/db");
 }
 
 #[test]
@@ -716,13 +717,13 @@ fn a_port_or_volume_of_another_stack_is_refused_before_anything_changes() {
     cluster.ctl().ok(&other).expect("a service");
     ends(deploy(&cluster, &[("db", ""), ("web", "")], &[]), 0, "");
     let next = [("db", "init: true"), ("web", "ports: ['8080:80']")];
-    ends(deploy(&cluster, &next, &[]), 5, "no service of the stack was changed");
+    ends(deploy(&cluster, &next, &[]), 5, "nothing of stack s was changed");
     let mount = "type=volume,src=s_data,dst=/data";
     let writer = ["service", "create", "--detach", "--name", "writer", "--mount", mount, "app:1"];
     cluster.ctl().ok(&writer).expect("a writer");
     let next = [("db", "init: true"), ("web", "volumes: ['data:/data'], deploy: { replicas: 1 }")];
     let said = deploy(&cluster, &next, &["--detach"]);
-    ends(said, 2, "no service of the stack was changed");
+    ends(said, 2, "nothing of stack s was changed");
 }
 
 #[test]
@@ -740,16 +741,16 @@ fn diff_and_deploy_agree_on_quotas_and_count_crons() {
         format!("{name}: {{ image: 'app:1', deploy: {{ {deploy} }} }}")
     });
     let (deploy, cron) = (["deploy", "--detach"], "c: { image: 'app:1', x-orch: { schedule: '0 3 1 1 *' } }");
-    ends(run(&deploy, &[&a1, &b1, cron]), 4, "no service of the stack was changed");
+    ends(run(&deploy, &[&a1, &b1, cron]), 4, "nothing of stack s was changed");
     ctl.ok(&["job", "create", "--detach", "--name", "s-job", "app:1"]).expect("a job");
-    ends(run(&deploy, &[&a1, cron]), 4, "no service of the stack was changed");
+    ends(run(&deploy, &[&a1, cron]), 4, "nothing of stack s was changed");
     ctl.ok(&["job", "rm", "s-job"]).expect("it is removed");
     ends(run(&deploy, &[&a1, &b1]), 0, "");
     ends(run(&["diff"], &[&a3, &b3]), 0, "quota.replicas");
     ends(run(&deploy, &[&a1, &b3]), 0, "");
     let said = run(&["diff"], &[&a3, &b1]);
     assert!(said.code == 0 && !said.out.contains("refused"), "{said:?}");
-    ends(run(&["diff"], &[&a1, cron]), 0, "unless with --prune");
+    ends(run(&["diff"], &[&a1, cron]), 0, "deploy with --prune to make room");
     ends(run(&["deploy", "--detach", "--prune"], &[&a1, cron]), 0, "");
 }
 
@@ -769,7 +770,7 @@ fn prune_ends_a_cron_before_the_service_that_its_runs_use() {
     ends(deploy(&cluster, &[("web", ""), ("db", ""), dump], &[]), 0, "");
     cluster.ctl().ok(&["cron", "run-now", "--detach", "s-dump"]).expect("a run that waits for a node");
     let said = deploy(&cluster, &[("web", "")], &["--prune"]);
-    assert!(said.err.contains("goes on without s_db: orchctl job rm s-dump-"), "{said:?}");
+    assert!(said.err.contains("continues without the removed services: orchctl job rm s-dump-"), "{said:?}");
     let [cron, db] = ["cron s-dump is not", "service s_db is not"].map(|line| said.err.find(line));
     assert!(said.code == 0 && cron.is_some() && cron < db, "{said:?}");
 }

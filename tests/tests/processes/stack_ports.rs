@@ -3,6 +3,7 @@
 use tests::cluster::{Cluster, Plan};
 
 use crate::stack_edits::{deploy, deploy_below, ends};
+use crate::stack_history::spec;
 
 /// A stack's secret with a new certificate, as the top level of a Compose file.
 fn certificate(secret: &str) -> String {
@@ -12,15 +13,17 @@ fn certificate(secret: &str) -> String {
 }
 
 #[test]
-fn failed_deployment_says_that_its_certificate_stays() {
+fn a_new_certificate_is_announced_and_a_refused_deployment_stores_none() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let run = |more: &str| {
         let fields = format!("x-orch: {{ publish: '8443:80,tls=s_tls' }}, {more}");
         deploy_below(&cluster, "s", &certificate("tls"), &fields)
     };
     ends(run(""), 0, "");
-    let said = run("privileged: true");
-    assert!(said.code != 0 && said.err.contains("new certificate s_tls; that is not taken back"), "{said:?}");
+    ends(run("privileged: true"), 4, "nothing of stack s was changed");
+    ends(run(""), 0, "present the new certificate s_tls at once");
+    let secret = cluster.ctl().json(&["secret", "inspect", "s_tls"]).expect("a secret").to_string();
+    assert!(secret.contains("\"number\":2") && !secret.contains("\"number\":3"), "{secret}");
 }
 
 #[test]
@@ -43,19 +46,17 @@ fn port_moves_to_another_service_whatever_their_names() {
     for [a, b] in [[port, ""], ["", port], [port, ""]] {
         ends(deploy(&cluster, &[("a", a), ("b", b)], &[]), 0, "");
     }
-    ends(
-        deploy(&cluster, &[("a", "depends_on: [b]"), ("b", port)], &[]),
-        5,
-        "deploy once with it on neither",
-    );
+    ends(deploy(&cluster, &[("a", "depends_on: [b]"), ("b", port)], &[]), 0, "");
+    assert_eq!(spec(&cluster, "s_b")["ports"][0]["published"], 8080);
 }
 
 #[test]
-fn rollback_says_how_a_service_goes_that_came_with_the_deployment() {
+fn rollback_removes_a_service_that_came_with_the_deployment() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
     ends(deploy(&cluster, &[("web", "environment: [A=1]"), ("api", "ports: ['8080:80']")], &[]), 0, "");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 1, "orchctl service rm s_api");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_api is not declared any more and was removed");
+    assert!(cluster.service("s_api").is_err());
 }
 
 #[test]

@@ -12,10 +12,8 @@ fn rollback_does_not_go_past_a_deployment_that_only_pruned() {
         ends(deploy(&cluster, &[web, ("worker", "")], &[]), 0, "");
     }
     ends(deploy(&cluster, &[new], &["--prune"]), 0, "s_worker is not declared any more");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "has ended service s_worker");
-    ends(deploy(&cluster, &[new], &[]), 0, "is as declared");
-    ends(deploy(&cluster, &[("web", "environment: [A=3]")], &[]), 0, "");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_worker");
+    ends(deploy(&cluster, &[new, ("worker", "")], &[]), 0, "is as declared");
 }
 
 #[test]
@@ -37,7 +35,7 @@ fn a_volume_that_is_renamed_with_its_service_is_told_with_the_way_to_its_data() 
 }
 
 #[test]
-fn refused_deployment_tells_of_the_cron_that_has_its_new_config() {
+fn refused_deployment_gives_a_cron_no_new_config() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let run = |value: &str, web: &str| {
         let text = format!(
@@ -49,7 +47,8 @@ services:
         cluster.ctl().say_to(&["stack", "deploy", "-c", "-", "s"], &text)
     };
     ends(run("old", "replicas: 0"), 0, "");
-    ends(run("new", "mode: global"), 2, "runs of cron s-dump get the new value of config s_c; that is not");
+    ends(run("new", "mode: global"), 2, "nothing of stack s was changed");
+    assert!(cluster.ctl().ok(&["config", "inspect", "s_c"]).expect("a config").trim_end().ends_with("old"));
 }
 
 #[test]
@@ -73,7 +72,7 @@ services:
     assert!(said.code == 0 && !said.err.contains("keeps version"), "{said:?}");
     ends(ctl.say_to(&["config", "update", "s_c", "-"], "old"), 0, "it had this value already");
     assert_eq!(release(), 1);
-    ends(ctl.say(&["config", "inspect", "s_c"]), 0, "1 (as the newest)");
+
     ends(run("new", "replicas: 0"), 0, "");
     assert_eq!(release(), 2, "a value of the same size is another one all the same");
 }

@@ -372,7 +372,17 @@ impl<E: Executor> Controller<'_, E> {
             }
             let is_old =
                 created(&store, &object).is_some_and(|at| at <= self.steps.deployment.progress.started);
+            let step = self
+                .steps
+                .deployment
+                .progress
+                .steps
+                .get(&object.name)
+                .filter(|_| object.kind == StackObjectKind::Service);
+            let went_first =
+                step.and_then(|step| step.applied.as_ref()).is_some_and(|applied| applied.is_removal);
             let note = match needed_by(&store, &revision.stack, &object).filter(|_| !is_removal) {
+                _ if !is_old && went_first => message!(Pruned { object }),
                 _ if !is_old => Message::NONE,
                 Some(revision) => {
                     message!(NotPruned { object }).because(message!(UsedByRevision { revision }))
