@@ -137,7 +137,7 @@ fn database(stage: &Stage) -> Result<Vec<Figure>> {
 }
 
 fn release(stage: &Stage) -> Result<Vec<Figure>> {
-    stage.create("web", &["--replicas", "2"], MIMIC_1)?;
+    stage.create("web", &["--replicas", "2", "--update-failure-action", "pause"], MIMIC_1)?;
     stage.cluster.wait_healthy("web", 2, PATIENCE)?;
     stage.cluster.ctl().ok(&["deploy", "web", "--image", MIMIC_FAILING, "--detach"])?;
     let ended =
