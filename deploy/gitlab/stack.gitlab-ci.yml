@@ -7,8 +7,10 @@
 #     ORCH_STACK: ispyb               # the stack's name in the cluster
 #     ORCH_ORCHCTL: registry.example/it/orchctl:latest   # an image that has orchctl
 #
-# It takes, as a protected variable of type File, ORCH_CONTEXT_FILE: the contexts file of a user who may change these
-# services (docs/users.md). Merge requests get no protected variable: they take ORCH_VIEWER_FILE, unprotected, the same
+# It takes two protected variables: ORCH_MANAGERS, and ORCH_STACK_TOKEN (masked), which `orchctl deploy-token create NAME
+# --stack ispyb` prints (docs/ci.md). Without a token it takes ORCH_CONTEXT_FILE, of type File: the contexts file of a user
+# who may change these services (docs/users.md).
+# Merge requests get no protected variable: they take ORCH_VIEWER_FILE, unprotected, the same
 # of a user with the role team-viewer:LABEL=VALUE; a viewer would show every team's services to any merge request. That
 # user is not told of new values of variables, configs and secrets, nor which replicas would be replaced; where the files
 # insist on a protected variable, give merge requests any value.
@@ -28,10 +30,11 @@ variables:
   variables:
     ORCH_CONFIG: $ORCH_CONTEXT_FILE
   before_script:
-    # A deploy token of the project would go before the contexts file.
+    # The project may also have a deploy token for one service.
     - unset ORCH_TOKEN ORCH_TOKEN_FILE
-    # Without one, orchctl would take the runner's own.
-    - ': "${ORCH_CONFIG:?ORCH_CONTEXT_FILE is not set for this pipeline}"'
+    - if [ -n "${ORCH_STACK_TOKEN:-}" ]; then export ORCH_TOKEN="$ORCH_STACK_TOKEN"; unset ORCH_CONFIG; fi
+    # Without either, orchctl would take the runner's own context.
+    - ': "${ORCH_TOKEN:-${ORCH_CONFIG:?ORCH_STACK_TOKEN or ORCH_CONTEXT_FILE is not set for this pipeline}}"'
 
 orch:stack:diff:
   extends: .orch-stack
