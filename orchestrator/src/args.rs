@@ -7,6 +7,7 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use model::{id::MemberId, request::ApiError};
 use telemetry::{Secret, output, say};
 
+use crate::uploads;
 use crate::{
     cmd::{init, join, membership, recover, restore, run, unlock},
     keyring::Lock,
@@ -59,6 +60,9 @@ struct LockBy {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Read uploaded Compose files for a running manager.
+    #[command(name = uploads::COMMAND, hide = true)]
+    ReadCompose,
     /// Found a new cluster with this machine as its first manager.
     Init {
         #[command(flatten)]
@@ -186,6 +190,7 @@ pub fn execute() -> Result<()> {
             address: place.address()?,
             listen: place.listen,
         })),
+        Command::ReadCompose => uploads::run(),
         Command::Run { dir } => block_on(run::run(&dir.dir)),
         Command::Leave { dir } => block_on(membership::leave(&dir.dir)),
         Command::Transfer { dir, to } => block_on(membership::transfer(&dir.dir, to)),

@@ -42,6 +42,7 @@ mod shared;
 mod storage;
 mod streams;
 mod ui;
+mod uploads;
 
 use std::process::ExitCode;
 

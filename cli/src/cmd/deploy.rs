@@ -80,7 +80,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
     let mut patience = args.wait_busy.map(|patience| Instant::now() + patience);
     let mut attempt = 1;
     loop {
-        let (view, index) = wait::view(&client, reference.clone()).await?;
+        let (view, index) = super::names::service_or_main(&client, reference).await?;
         let service = view.service;
         // What a tag means now, and whether a freeze holds the image back, the managers find out.
         let is_known = names_contents(image) && args.despite_freeze.is_none();

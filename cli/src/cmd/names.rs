@@ -12,17 +12,18 @@ use crate::{client::Client, exit::Failure, wait};
 /// The names that a failure suggests.
 const SUGGESTED: usize = 5;
 
-/// The service of this name, or else the service that is called like the stack of this name.
+/// The service of this name, or else the service that is called like the stack of this name, with the index of the log.
 ///
 /// # Errors
 /// There is neither.
-pub(super) async fn service_or_main(client: &Client, name: &str) -> Result<ServiceView, Failure> {
+pub(super) async fn service_or_main(client: &Client, name: &str) -> Result<(ServiceView, u64), Failure> {
     let failure = match wait::view(client, name.to_owned()).await {
         Err(failure) if failure.api == Some(ErrorCode::NotFound) => failure,
-        found => return Ok(found?.0),
+        found => return found,
     };
-    let main = wait::view(client, main_service(name)).await.ok().map(|(view, _)| view);
-    main.filter(|view| is_of(name, &view.service.spec.labels)).ok_or(failure)
+    let main = wait::view(client, main_service(name)).await.ok();
+    // A deploy token sees no labels.
+    main.filter(|(view, _)| client.is_bearer() || is_of(name, &view.service.spec.labels)).ok_or(failure)
 }
 
 /// Adds similar names to the failure that a service or stack does not exist.

@@ -27,7 +27,7 @@ pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
     let (mut targets, mut untried) = (Vec::new(), Vec::new());
     let mut problems = Problems::default();
     for (reference, count) in &mut wanted {
-        let service = names::service_or_main(&client, reference).await?.service;
+        let service = names::service_or_main(&client, reference).await?.0.service;
         reference.clone_from(&service.spec.name);
         if service.spec.mode == Mode::Global {
             problems.add(&*reference, "is global: it has one task on every node that fits, no count");

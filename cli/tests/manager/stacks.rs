@@ -36,6 +36,8 @@ fn stack(size: usize, state: DeploymentState) -> StackView {
         revision: 1,
         by: Identity::Anonymous,
         trigger: Cause::Files,
+        created: ClusterTime(0),
+        changes: Vec::new(),
         started: ClusterTime(0),
         ended: None,
         state,

@@ -1,7 +1,6 @@
 //! Compose files that a client has sent to a manager.
 
 use std::{
-    cell::Cell,
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
@@ -16,17 +15,12 @@ use crate::{Options, Stack, load::normalized, short};
 const UNKNOWN_ROOT: &str = "/(upload)";
 /// Stands for the project's directory if the client names none. It is deep, so that `../` does not lead out of it.
 const UNKNOWN_DIRECTORY: &str = "/(upload)/1/2/3/4/5/6/7/8";
-/// Files that include each other many times could keep a manager busy for ever.
-const MAX_READS: usize = 2_000;
-const MAX_BYTES_READ: usize = 32 << 20;
 
 /// The files and variables of one request. Nothing else can be read.
 pub struct Upload {
     directory: PathBuf,
     files: BTreeMap<PathBuf, Vec<u8>>,
     variables: BTreeMap<String, String>,
-    /// The number of reads so far, and their bytes.
-    read: Cell<(usize, usize)>,
 }
 
 impl Upload {
@@ -39,7 +33,7 @@ impl Upload {
         let directory = normalized(&Path::new(UNKNOWN_DIRECTORY).join(directory.unwrap_or_default()));
         let files =
             files.into_iter().map(|(path, contents)| (normalized(&directory.join(path)), contents)).collect();
-        Self { directory, files, variables, read: Cell::default() }
+        Self { directory, files, variables }
     }
 
     /// Reads a stack from `compose.yaml` and the files that `docker compose` would take with it.
@@ -92,15 +86,9 @@ fn without_unknown_directory(error: InputError) -> InputError {
 
 impl Source for Upload {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let contents = self.file(path).ok_or_else(|| {
+        self.file(path).cloned().ok_or_else(|| {
             io::Error::new(io::ErrorKind::NotFound, "it is not among the files of the request")
-        })?;
-        let (reads, bytes) = self.read.get();
-        self.read.set((reads + 1, bytes + contents.len()));
-        if reads >= MAX_READS || bytes >= MAX_BYTES_READ {
-            return Err(io::Error::other("the files include each other too often"));
-        }
-        Ok(contents.clone())
+        })
     }
 
     fn may_exist(&self, path: &Path) -> bool {
@@ -191,19 +179,5 @@ mod tests {
             stack.services[0].template.container.mounts[0].source,
             MountSource::Bind("/srv/shop/data".into())
         );
-    }
-
-    #[test]
-    fn includes_that_multiply_are_refused() {
-        let file = |level: usize| {
-            (format!("{level}.yaml"), format!("include: [{}]", format!("{}.yaml,", level + 1).repeat(10)))
-        };
-        let mut files = Vec::from_iter((0..12).map(file));
-        files.extend([
-            ("12.yaml".into(), "services: {}".into()),
-            ("compose.yaml".into(), "include: [0.yaml]".into()),
-        ]);
-        let files = Vec::from_iter(files.iter().map(|(path, text)| (&**path, &**text)));
-        assert!(read(None, &files).unwrap_err().is_unreadable);
     }
 }

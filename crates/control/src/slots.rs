@@ -361,7 +361,10 @@ pub(crate) fn next_version(store: &Store, service: &Service) -> TemplateVersion 
 
 /// The template for a new task of a slot that its rollout does not touch.
 fn held_version(service: &Service, previous: Option<&Task>) -> TemplateVersion {
-    let kept = |version: &TemplateVersion| service.templates.contains_key(version);
+    // A release whose hook has not succeeded runs nowhere, even if an earlier one has the same contents.
+    let is_prepared =
+        |version: &TemplateVersion| service.release(*version).is_none_or(|release| !release.unprepared);
+    let kept = |version: &TemplateVersion| service.templates.contains_key(version) && is_prepared(version);
     let rollout = service.rollout.as_ref();
     // Not what a slot had that was empty when the rollout began, nor a canary that has gone
     // elsewhere.
@@ -381,6 +384,7 @@ fn held_version(service: &Service, previous: Option<&Task>) -> TemplateVersion {
         // `from` is forgotten with its last task if a later release had the same contents.
         .chain(service.previous_template())
         .chain(previous.map(|task| task.template))
+        .chain(service.templates.keys().rev().copied().filter(|_| !is_prepared(&service.template)))
         .find(kept)
         .unwrap_or(service.template)
 }

@@ -148,7 +148,8 @@ impl World {
     /// A change reaches a manager that knows that its disk is full.
     pub(crate) fn note_change_on_full_disk(&mut self, manager: usize, request: &Request) {
         let Some(process) = self.managers[manager].process.as_mut() else { return };
-        let change = !request.is_read() && !matches!(request, Request::TransferLeader { .. });
+        let is_dry_run = matches!(request, Request::Stack(stack) if stack.dry_run);
+        let change = !request.is_read() && !is_dry_run && !matches!(request, Request::TransferLeader { .. });
         if change && process.writer.space() != SpaceState::Enough {
             process.while_full.insert(process.next_handle + 1);
         }

@@ -177,12 +177,12 @@ impl Scope<'_> {
         self.obeys_freezes(note)
     }
 
+    /// The verb was checked before the log: the same files again keep the cause of their revision.
     fn deploys_stack(&self, change: &StackChange) -> Result<(), Rejection> {
-        match change.added.last().map(|deployment| &deployment.revision.cause) {
-            Some(Cause::Files) => self.may(DeployVerb::Deploy),
-            Some(Cause::Rollback { .. }) | None => self.may(DeployVerb::Rollback),
-            Some(_) => Err(self.beyond(message!(TokenForImagesOnly))),
+        if change.added.iter().any(|deployment| deployment.revision.cause == Cause::Removal) {
+            return Err(self.beyond(message!(TokenForImagesOnly)));
         }
+        self.may(DeployVerb::Deploy).or_else(|_| self.may(DeployVerb::Rollback))
     }
 
     fn returns(

@@ -466,7 +466,7 @@ fn a_stack_goes_back_past_a_migration_only_when_asked_to() {
     };
     assert_eq!(deploy(1).code, 0);
     let failed = deploy(2);
-    assert!(failed.code == 3 && failed.err.contains("revision 2 is paused"), "{failed:?}");
+    assert!(failed.code == 3 && failed.err.contains("stack rollback app --keep-migration"), "{failed:?}");
     let refused = ctl.say(&["stack", "rollback", "app"]);
     assert!(refused.code == 2 && refused.err.contains("came with a migration"), "{refused:?}");
     ctl.ok(&["stack", "rollback", "app", "--keep-migration"]).expect("back");

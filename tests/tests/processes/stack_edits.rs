@@ -128,7 +128,7 @@ fn slow_deployment_does_not_prune_what_a_later_one_has_declared() {
         cluster.ctl().ok(&["scale", "s_slow=0"]).expect("its release is done");
         earlier.join().expect("it ends")
     });
-    ends(said, 5, "revision 2 is superseded");
+    ends(said, 5, "revision 2 of stack s: superseded");
     id(&cluster, "s_x");
 }
 
@@ -259,7 +259,8 @@ fn a_service_gets_no_release_when_its_dependency_is_rolled_back() {
     let [db, web] = both(1);
     ends(deploy(&cluster, &[("db", &db), ("web", &web)], &["--detach"]), 0, "");
     ctl.ok(&["deploy", "abort", "--detach", "s_db"]).expect("aborted");
-    let is_back = || ctl.ok(&["why", "s"]).ok().filter(|why| why.contains("revision 2 is rolled-back"));
+    let is_back =
+        || ctl.ok(&["why", "s"]).ok().filter(|why| why.contains("revision 2 of stack s: rolled-back"));
     cluster.ask("the rollback", PATIENCE, is_back).expect("it ends");
     assert_eq!(cluster.service("s_web").expect("a service")["service"]["template"], 1);
     let [db, web] = both(0);

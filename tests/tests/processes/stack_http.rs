@@ -67,3 +67,13 @@ fn mistakes_are_named_and_no_file_of_the_manager_is_read() {
     }
     assert_eq!(site.get("/stacks")["items"], json!([]));
 }
+
+#[test]
+fn variables_that_multiply_end_their_request_and_not_the_manager() {
+    let site = Site::start();
+    let files = json!({ ".env": format!("A=x\n{}", "A=${A}${A}\n".repeat(40)) });
+    let (status, _, refusal) = site
+        .put("/stacks/shop", &json!({ "compose": "services: { web: { image: 'web:1' } }", "files": files }));
+    assert_eq!((status.as_u16(), &refusal["reason"]), (400, &json!("ComposeTooLarge")), "{refusal}");
+    assert_eq!(site.get("/stacks")["items"], json!([]));
+}

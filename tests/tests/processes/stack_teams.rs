@@ -71,6 +71,9 @@ fn the_token_of_a_stack_deploys_that_stack_within_its_teams_rights() {
     ends(run(&deploy(&cluster, "ispyb", "environment: [A=1]")), 0, "");
     ends(run("stack rollback ispyb"), 0, "");
     ends(run(&format!("deploy ispyb_web --image web@sha256:{}", "a".repeat(64))), 0, "");
+    let recorded = || Some(run("stack history ispyb")).filter(|said| said.out.contains("image of ispyb_web"));
+    cluster.ask("the image's revision", PATIENCE, recorded).expect("recorded");
+    ends(run(&deploy(&cluster, "ispyb", "")), 0, "is as declared");
 
     ends(say(&em, &deploy(&cluster, "cryo", "")), 0, "");
     ends(run(&deploy(&cluster, "ispyb", "x-orch: { secret: cryo_pw }")), DENIED, "cryo_pw");
@@ -148,4 +151,24 @@ fn the_alert_of_a_team_reports_only_its_own_services() {
     let heard = || Some(format!("{:?}", pager.posted())).filter(|text| text.contains("ispyb"));
     let heard = cluster.ask("the alert", PATIENCE, heard).expect("it is sent");
     assert!(!heard.contains("cryo"), "{heard}");
+}
+
+#[test]
+fn a_team_supersedes_no_deployment_that_it_could_not_roll_back() {
+    let (cluster, [mx, _]) = start();
+    let admin = |theirs: &str| {
+        let own = "a: { image: 'web:1', deploy: { replicas: 0, labels: [team=mx] } }";
+        ends(
+            cluster.ctl().say_to(
+                &["stack", "deploy", "--detach", "-c", "-", "s"],
+                &format!("services: {{ {own}, {theirs} }}"),
+            ),
+            0,
+            "",
+        );
+    };
+    admin("");
+    admin("b: { image: 'web:1', deploy: { labels: [team=em] } }");
+    let own = "services: { a: { image: 'web:2', deploy: { replicas: 0 } } }";
+    ends(mx.say_to(&["stack", "deploy", "-c", "-", "s"], own), 5, "you may not roll it back");
 }

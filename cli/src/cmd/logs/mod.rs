@@ -42,7 +42,7 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     match print(session, &client, &logs).await {
         Err(failure) if failure.api == Some(ErrorCode::NotFound) => {
             match names::service_or_main(&client, &logs.of).await {
-                Ok(view) if view.service.spec.name == main_service(&logs.of) => {
+                Ok((view, _)) if view.service.spec.name == main_service(&logs.of) => {
                     print(session, &client, &Logs { of: main_service(&logs.of), ..logs }).await
                 }
                 _ => Err(failure),

@@ -55,7 +55,7 @@ pub(super) async fn run(
         let changed = Vec::from_iter(changed(&first, revision)?.into_iter().map(target));
         if !changed.is_empty() || deployment(&first, revision)?.state.is_progressing() {
             output::note(format!(
-                "stack {stack}: the managers deploy revision {revision}; orchctl why {stack} shows its progress"
+                "stack {stack}: the managers deploy revision {revision}; orchctl stack history {stack} shows its progress"
             ));
             return Ok(scale::detached(session, &changed, index, flags.quiet));
         }
@@ -68,7 +68,10 @@ pub(super) async fn run(
     let last = ended?.ok_or_else(|| Failure::of(Code::CONFLICT, message!(StackNotFound { stack })))?;
     let ended = deployment(&last, revision)?;
     ended.warnings.iter().filter(|note| !warnings.contains(note)).for_each(print_warning);
-    let is_back = is_rollback && ended.trigger == Cause::Files && ended.state == DeploymentState::RolledBack;
+    // With --once, the answer may be a deployment that was there before.
+    let is_back = is_rollback
+        && !matches!(ended.trigger, Cause::Rollback { .. })
+        && matches!(ended.state, DeploymentState::RolledBack | DeploymentState::Succeeded);
     if let Some(code) = exit_code(ended).filter(|_| !is_back) {
         let is_failed_job = |it: &&ServiceView| {
             it.service.job.is_some() && Some(&it.service.spec.name) == ended.failed.as_ref()
@@ -130,6 +133,8 @@ async fn follow_removal(
     revision: u64,
 ) -> Result<Option<DeploymentView>, Failure> {
     let Some((first, seen)) = if_there(view(client, stack).await)? else { return Ok(None) };
+    let waits = first.deployments.last().map(|it| &it.message).filter(|why| why.is(ReasonCode::JobStillRuns));
+    waits.into_iter().for_each(|why| output::note(why.as_str()));
     let last = follow(client, (&first, seen), revision, &mut Progress::new(true)).await?;
     Ok(last.and_then(|stack| stack.deployments.into_iter().find(|it| it.revision == revision)))
 }

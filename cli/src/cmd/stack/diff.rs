@@ -49,14 +49,16 @@ pub(super) async fn diff(
 
 /// `stack drift`
 pub(super) async fn drift(session: &Session, stack: &str, shown: ShowValues) -> Result<Code, Failure> {
-    let (view, _) = view(&session.client()?, stack).await?;
+    let client = session.client()?;
+    let (view, _) = view(&client, stack).await?;
     let denied = || {
-        Failure::new(
-            Code::DENIED,
-            format!(
+        let why = match client.is_bearer() {
+            true => "a deploy token cannot read drift; use orchctl stack diff".to_owned(),
+            false => format!(
                 "stack {stack} belongs to another team; comparing it takes that team's role or its team-viewer role"
             ),
-        )
+        };
+        Failure::new(Code::DENIED, why)
     };
     let drift = view.details.and_then(|details| details.drift).ok_or_else(denied)?;
     if view.deployments.iter().all(|it| it.trigger == Cause::Adopted) {

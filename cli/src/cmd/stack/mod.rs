@@ -160,12 +160,12 @@ async fn history(session: &Session, stack: &str) -> Result<Code, Failure> {
     let (view, _) = view(&session.client()?, stack).await?;
     session.print(&view.deployments, || {
         let mut table = Table::new(["REVISION", "AGE", "BY", "CAUSE", "STATE", "CHANGED", "MESSAGE"]);
-        for DeploymentView { revision, by, trigger, started, state, message, changed, .. } in
+        for DeploymentView { revision, by, trigger, created, state, message, changes, .. } in
             &view.deployments
         {
             let mark = if *revision == view.revision { " (current)" } else { "" };
-            let changed = Vec::from_iter(changed.iter().map(|name| compose::short(name, stack))).join(", ");
-            let age = age::since(*started, age::now());
+            let changed = Vec::from_iter(changes.iter().map(|it| compose::short(&it.name, stack))).join(", ");
+            let age = age::since(*created, age::now());
             table.row([
                 format!("{revision}{mark}"),
                 age,

@@ -425,7 +425,7 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         standings.iter().filter(|standing| standing.is_candidate(pass, service)).collect();
     candidates.sort_by_key(|standing| (standing.seen.healthy, !standing.seen.leaves, standing.slot));
     let spares_healthy = has_only_failed(pass, service, standings);
-    for standing in candidates {
+    for &standing in &candidates {
         let unbounded = standing.seen.leaves && planted::is(Bug::DrainIgnoresFloor);
         if (in_flight >= most && !unbounded) || pass.is_full() {
             break;
@@ -443,9 +443,9 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         let start_first =
             pass.store.starts_first(service) && is_worth_keeping && !is_alone(service, standing);
         if start_first {
-            replace(pass, service, standing, true);
+            replace(pass, service, standing, Start::First);
         } else if !standing.seen.healthy {
-            replace(pass, service, standing, false);
+            replace(pass, service, standing, Start::After(None));
         } else if !standing.seen.leaves
             && needs::missing(pass.store, service).is_some()
             && !standing.goes.is_some_and(|old| room::is_in_the_way(pass.store, service, old))
@@ -454,8 +454,11 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
             continue;
         } else if unhealthy < most || unbounded {
             unhealthy += 1;
+            // A batch that is still on its way may have stopped the replica whose turn it was before the drain.
+            let next =
+                candidates.iter().find(|it| standing.seen.leaves && it.seen.healthy && !it.seen.leaves);
             if !fetch::is_verified_first(pass, service, standing) {
-                replace(pass, service, standing, false);
+                replace(pass, service, standing, Start::After(next.and_then(|it| it.goes)));
             }
         } else {
             continue;
@@ -482,7 +485,15 @@ fn is_alone(service: &Service, standing: &Standing<'_>) -> bool {
     old.is_some_and(|old| writers::must_end_first(old, &service.spec.template))
 }
 
-fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, start_first: bool) {
+/// When a successor starts.
+#[derive(Clone, Copy)]
+enum Start<'a> {
+    First,
+    /// After the old task, which stops only while this other replica runs.
+    After(Option<&'a Task>),
+}
+
+fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, start: Start<'_>) {
     let slot = standing.slot;
     // Not the newest: that may be the failed successor of a rollout that is paused.
     let version = slots::version_for(pass, service, slot, standing.goes.or(standing.newest));
@@ -492,13 +503,13 @@ fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, star
         pass.create(fill(None));
         return;
     };
-    if start_first {
+    let Start::After(other) = start else {
         pass.create(fill(Some(old.id)));
         return;
-    }
+    };
     let reason =
         enforce::must_leave(pass.store, service, old).unwrap_or_else(|| replaced_reason(pass, service, old));
-    pass.stop(old, reason);
+    pass.stop_beside(old, other, reason);
     claims::note_stop(pass, service, old);
     if old.node.is_none() {
         // It ends at once, so that its successor need not wait.

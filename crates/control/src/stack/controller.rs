@@ -97,6 +97,7 @@ struct Controller<'a, E> {
 #[derive(Default)]
 struct Standing {
     working: Option<Message>,
+    blocked: Option<Message>,
     paused: Option<Message>,
     failed: Option<Failure>,
     broken: Option<Failure>,
@@ -147,7 +148,12 @@ impl<E: Executor> Controller<'_, E> {
             if let Some(why) = held.or(standing.paused.clone()) {
                 return self.set(DeploymentState::Paused, why);
             }
-            let is_waiting = waits.is_some() || standing.working.is_some();
+            // A blocked service would wait for ever for a dependency that is broken or gone.
+            let is_lost = standing.broken.is_some() || standing.changed_by_hand.is_some();
+            if standing.blocked.is_some() && standing.working.is_none() && is_lost {
+                return self.conclude(standing);
+            }
+            let is_waiting = waits.is_some() || standing.working.is_some() || standing.blocked.is_some();
             match refused {
                 Some(Refused { object, error }) if is_waiting || error.code == ErrorCode::Unavailable => {
                     return self.wait(
@@ -161,7 +167,7 @@ impl<E: Executor> Controller<'_, E> {
                 }
                 None if is_waiting => {
                     let retry = waits.is_some().then(|| self.steps.now + RETRY_AFTER);
-                    return self.wait(waits.or(standing.working).into(), retry);
+                    return self.wait(waits.or(standing.working).or(standing.blocked).into(), retry);
                 }
                 None => return self.conclude(standing),
             }
@@ -191,6 +197,11 @@ impl<E: Executor> Controller<'_, E> {
                         message!(DeploymentWaits { object: StackObjectKind::Service.named(service) })
                             .because(pending.map(|it| &it.message))
                     });
+                }
+                Verdict::Blocked => {
+                    _ = standing.blocked.get_or_insert(message!(DeploymentWaits {
+                        object: StackObjectKind::Service.named(service)
+                    }))
                 }
                 Verdict::Paused(why) => _ = standing.paused.get_or_insert(why),
                 Verdict::Failed(_) if planted::is(Bug::StackFailureIgnored) => {}
@@ -230,11 +241,14 @@ impl<E: Executor> Controller<'_, E> {
             return Some(Obstacle::MigrationRuns(why));
         }
         let (deployment, stack) = (&*self.steps.deployment, &self.steps.deployment.revision.stack);
-        let is_pending =
-            |name: &String| deployment.progress.steps.get(name).is_some_and(|step| step.is_pending);
-        let mut pending =
-            deployment.revision.services.iter().map(|it| &*it.spec).filter(|spec| is_pending(&spec.name));
-        if let Some(spec) = pending.find(|spec| {
+        // Also a release that a superseded deployment has made before the migration.
+        let is_changed =
+            |step: &Step| step.is_pending || step.applied.as_ref().is_some_and(|it| it.is_release);
+        let specs = deployment.revision.services.iter().map(|it| &*it.spec);
+        let mut changed = specs.filter(|spec| {
+            spec.job.is_none() && deployment.progress.steps.get(&spec.name).is_some_and(is_changed)
+        });
+        if let Some(spec) = changed.find(|spec| {
             spec.update.failure_action.pauses_after_migration() && follows_migration(store, deployment, spec)
         }) {
             return Some(Obstacle::Held(message!(StackHeldByMigration { service: spec.name, stack })));
@@ -358,15 +372,25 @@ impl<E: Executor> Controller<'_, E> {
     fn finish(&mut self) {
         let revision = self.steps.deployment.revision.clone();
         let is_removal = revision.cause == Cause::Removal;
+        let store = self.steps.executor.store().clone();
+        // A migration needs its database until its end.
+        let mut jobs = live::services(&store, &revision.stack).filter(|_| is_removal);
+        if let Some(why) = jobs.find_map(|job| self.steps.running_migration(&store, job)) {
+            return self.wait(why, None);
+        }
+        let is_stored =
+            store.stack(&revision.stack).is_some_and(|it| it.newest().revision.number == revision.number);
         for object in self.steps.deployment.progress.remove_last.clone() {
             let store = self.steps.executor.store().clone();
             let is_workload = matches!(object.kind, StackObjectKind::Cron | StackObjectKind::Service);
             if !is_workload && self.waits_for_removals() {
                 return;
             }
-            let job = store
-                .service_by_name(&object.name)
-                .filter(|_| object.kind == StackObjectKind::Service && !is_removal);
+            if object.kind.item().is_some() && !is_removal && !is_stored {
+                // The earlier revisions, which may need it, are known when this one is stored.
+                return self.wait(Message::NONE, Some(self.steps.now));
+            }
+            let job = store.service_by_name(&object.name).filter(|_| object.kind == StackObjectKind::Service);
             if let Some(why) = job.and_then(|job| self.steps.running_migration(&store, job)) {
                 return self.wait(why, None);
             }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use model::stack::StackObjectKind;
 use model::{
     service::{RolloutState, Service},
     stack::{Cause, Deployment, DeploymentState, Progress, Revision, Stack, StackService},
@@ -53,6 +54,7 @@ pub fn record_images(store: &Store, stack: &Stack, now: ClusterTime) -> Option<D
         by: live.release(live.template)?.by.clone()?,
         at: now,
         cause: Cause::Image { service: live.spec.name.clone() },
+        changes: [StackObjectKind::Service.named(&live.spec.name)].into(),
         services: current.revision.services.iter().map(service).collect(),
         ..(*current.revision).clone()
     };

@@ -107,6 +107,7 @@ pub(super) fn snapshot(store: &Store, stack: &str, current: Option<&Revision>) -
             .unwrap_or_default(),
         team: None,
         cause: Cause::Adopted,
+        changes: BTreeSet::new(),
         services: live.into_iter().map(service).collect(),
         crons: crons(store, stack).map(|cron| cron.spec.clone()).collect(),
         networks: networks.map(|network| network.spec.clone()).collect(),

@@ -47,6 +47,7 @@ pub fn of_removal(name: &str, stack: Option<&Stack>, by: &Identity, at: ClusterT
         team: None,
         at,
         cause: Cause::Removal,
+        changes: BTreeSet::new(),
         services: Vec::new(),
         crons: Vec::new(),
         networks: Vec::new(),

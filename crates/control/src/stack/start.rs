@@ -62,6 +62,12 @@ pub fn start(store: &Store, stack: Option<&Stack>, mut revision: Revision, prune
                 .is_some_and(|old| is_in_the_way(&old.spec, &revision, &differences))
         })
         .collect();
+    let changes = differences
+        .iter()
+        .map(|it| &it.object)
+        .filter(|it| matches!(it.kind, StackObjectKind::Service | StackObjectKind::Cron));
+    revision.changes =
+        changes.filter(|it| revision.declares(it) || progress.remove_last.contains(it)).cloned().collect();
     if base.services.is_empty() {
         let specs: Vec<Arc<ServiceSpec>> = revision.services.iter().map(|it| it.spec.clone()).collect();
         revision.services.sort_by_cached_key(|service| turn_for_volumes(&service.spec, &specs));

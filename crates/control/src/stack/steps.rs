@@ -18,6 +18,7 @@ use model::{
 use planted::Bug;
 use store::Store;
 
+use super::verdict::has_returned;
 use super::{
     live,
     plan::{Direction, change, changed_cron, desired, has_other_contents, keep_count, live_cron},
@@ -163,7 +164,10 @@ impl<E: Executor> Steps<'_, E> {
             let has_arrived = |task: &Task| {
                 task.is_active() && store.is_current(task) && (is_healthy(store, task) || fits_nowhere(task))
             };
+            let applied = progress.steps.get(&needed.spec.name).and_then(|step| step.applied.as_ref());
             let is_due = match (&needed.job, &needed.rollout) {
+                // A deployment that pauses for this failure continues only with the other services.
+                _ if applied.is_some_and(|applied| has_returned(needed, applied)) => false,
                 (Some(job), _) => {
                     job.state == JobState::Complete || live.is_none() || planted::is(Bug::StackSkipsMigration)
                 }
@@ -210,9 +214,11 @@ impl<E: Executor> Steps<'_, E> {
     /// The reason to wait, if this is a job that has begun and that a service or cron waits for.
     pub(super) fn running_migration(&self, store: &Store, job: &Service) -> Option<Message> {
         let (name, stack) = (&job.spec.name, &self.deployment.revision.stack);
+        // Also between two tries, and between the end of its last task and the end of the job.
+        let is_begun = |task: &Task| task.has_run() || (task.is_active() && task.node.is_some());
         let has_begun = !self.is_rehearsal
             && job.job.as_ref().is_some_and(|job| !job.is_over())
-            && store.tasks_of_service(job.id).any(|task| task.is_active() && task.node.is_some());
+            && store.tasks_of_service(job.id).any(is_begun);
         let is_awaited = || {
             let live = live::services(store, stack)
                 .map(|it| &*it.spec)

@@ -24,6 +24,8 @@ pub(super) enum Verdict {
     Ready,
     /// It is on its way. It is judged again at the given time, or after a change.
     Working(Option<ClusterTime>),
+    /// It waits for another service of the stack.
+    Blocked,
     /// It needs a person.
     Paused(Message),
     /// Its change has failed, so the stack rolls back.
@@ -53,6 +55,7 @@ pub(super) fn judge(
         let failure = || message!(JobFailedInStack { job: name }).because(&job.message);
         return match job.state {
             JobState::Complete => Verdict::Ready,
+            JobState::Running if waits_within_stack(store, deployment, live) => Verdict::Blocked,
             JobState::Running => Verdict::Working(None),
             JobState::Failed if applied.is_some() => Verdict::Failed(failure()),
             JobState::Failed => Verdict::Broken(failure()),
@@ -73,7 +76,11 @@ pub(super) fn judge(
         }
         Some(rollout) if rollout.state == RolloutState::Paused => {
             let paused = message!(ServicePaused { service: name }).because(&rollout.message);
-            return Verdict::Paused(paused.and(message!(StackPauseAdvice { service: name, stack })));
+            let advice = match live.is_held_by_migration() {
+                true => message!(StackHeldByMigration { service: name, stack }),
+                false => message!(StackPauseAdvice { service: name, stack }),
+            };
+            return Verdict::Paused(paused.and(advice));
         }
         Some(rollout) if rollout.awaits_manual_promotion() => {
             return Verdict::Paused(
@@ -130,12 +137,8 @@ fn readiness(
     if conditions.have(ReasonCode::ReplicasHeld) {
         return Verdict::Paused(late);
     }
-    let is_coming = |name: &String| {
-        deployment.target().service(name).is_some_and(|it| it.spec.mode != Mode::Replicated(0))
-    };
-    // A dependency in the same stack has its own deadline.
-    if needs::missing(store, live).is_some() && live.spec.needs.iter().all(is_coming) {
-        return Verdict::Working(None);
+    if waits_within_stack(store, deployment, live) {
+        return Verdict::Blocked;
     }
     let deadline = needs::complete_since(store, live).unwrap_or_default().max(deployment.progress.stepped)
         + live.spec.healthy_within();
@@ -146,6 +149,22 @@ fn readiness(
         }
         false => Verdict::Paused(late),
     }
+}
+
+/// Whether a service lacks a dependency, and all of them are in its stack, where each has its own deadline.
+fn waits_within_stack(store: &Store, deployment: &Deployment, live: &Service) -> bool {
+    let is_coming = |name: &String| {
+        let is_pending = deployment.progress.steps.get(name).is_some_and(|step| step.is_pending);
+        let is_off = store.service_by_name(name).is_some_and(|it| it.spec.mode == Mode::Replicated(0));
+        deployment.target().service(name).is_some() && (is_pending || !is_off)
+    };
+    let is_placed = || live.job.is_some() && store.tasks_of_service(live.id).any(|task| task.node.is_some());
+    // A rollback judges only the services that it restores.
+    let is_judged =
+        |name: &String| !deployment.progress.is_returning || deployment.progress.steps.contains_key(name);
+    needs::missing(store, live).is_some()
+        && live.spec.needs.iter().all(|name| is_coming(name) && is_judged(name))
+        && !is_placed()
 }
 
 /// Whether a service has rolled back past the release that a deployment gave it.

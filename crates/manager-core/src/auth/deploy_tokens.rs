@@ -198,9 +198,11 @@ pub(super) fn authorize_deployer(
             note.map_or(Ok(()), |note| obeys(store, token, service, note))
         }
         Need::See(service) => check_service(store, token, DeployVerb::Status, service),
-        Need::Stack(StackRequest { name, action, .. }) => {
+        Need::Stack(StackRequest { name, action, dry_run }) => {
             let wanted = match action {
                 StackAction::Deploy { .. } => DeployVerb::Deploy,
+                // Its plan shows the values of variables.
+                StackAction::Rollback(_) if *dry_run => DeployVerb::Deploy,
                 StackAction::Rollback(_) => DeployVerb::Rollback,
                 StackAction::Remove => return refuse("no deploy token allows to remove stacks".to_owned()),
             };
@@ -248,7 +250,11 @@ fn check_stack(store: &Store, token: &DeployToken, wanted: DeployVerb, stack: &s
     let is_own = |team| {
         Person { store, identity: &token.identity(), roles: &[UserRole::Team(team)] }.reads_stack(stack)
     };
-    if team.is_some_and(is_own) { verb(token, wanted) } else { Err(of_other(token)) }
+    match team.map(is_own) {
+        Some(true) => verb(token, wanted),
+        Some(false) => Err(denied(token, &format!("stack \"{stack}\" belongs to another team"))),
+        None => Err(of_other(token)),
+    }
 }
 
 fn of_other(token: &DeployToken) -> ApiError {

@@ -71,6 +71,11 @@ pub(super) fn explain_stack(
 ) -> Vec<Message> {
     let Some(state) = control::stack::explain(store, name) else { return Vec::new() };
     let mut all = vec![stack_explained_to(store, identity, name, state)];
+    let drift = store
+        .stack(name)
+        .filter(|it| !it.newest().progress.state.is_active())
+        .map(|it| differences(store, it));
+    all.extend(drifted(&drift.unwrap_or_default()));
     let is_of_interest =
         |it: &&Service| it.spec.name == main_service(name) || !service_view(it).conditions.is_ready();
     for service in live::services(store, name).filter(is_of_interest).take(NAMED) {
@@ -103,12 +108,12 @@ fn summary(stack: &Stack, members: &[(&Service, &Conditions)], drift: &[Differen
     let missing = drift
         .iter()
         .filter(|it| it.kind == DifferenceKind::Create && it.object.kind == StackObjectKind::Service);
+    let services = members.len() + missing.clone().count();
     unready.extend(missing.map(|it| &*it.object.name));
     let not_ready =
         |names: &[&str]| Message::from(listed(names).map(|services| message!(ServicesNotReady { services })));
     let degraded = not_ready(&names(&|_, conditions| conditions.is_degraded()));
-    let drifted = Vec::from_iter(drift.iter().map(|it| &*it.object.name));
-    let drifted = Message::from(listed(&drifted).map(|objects| message!(StackDrifted { objects })));
+    let drifted = Message::from(drifted(drift));
     let unless_active = |message: Message| if state.is_active() { deploying.clone() } else { message };
     let (progressing, drifted) = (state.is_progressing().then(|| deploying.clone()), unless_active(drifted));
     let conditions = [
@@ -122,12 +127,24 @@ fn summary(stack: &Stack, members: &[(&Service, &Conditions)], drift: &[Differen
         name: stack.name.clone(),
         revision: stack.current().revision.number,
         last_good: stack.last_good().map(|it| it.revision.number),
-        services: count(members.len()),
-        as_declared: count(names(&|it, conditions| !conditions.is_degraded() && !has_failed(it)).len()),
+        services: count(services),
+        as_declared: count(
+            names(&|it, conditions| {
+                !conditions.is_degraded()
+                    && !has_failed(it)
+                    && drift.iter().all(|other| other.object.name != it.spec.name)
+            })
+            .len(),
+        ),
         conditions: Conditions(conditions.into()),
         deployments: vec![deployment_view(newest)],
         details: None,
     }
+}
+
+fn drifted(drift: &[Difference]) -> Option<Message> {
+    listed(&Vec::from_iter(drift.iter().map(|it| &*it.object.name)))
+        .map(|objects| message!(StackDrifted { objects }))
 }
 
 fn listed(names: &[&str]) -> Option<String> {
@@ -142,6 +159,8 @@ fn deployment_view(Deployment { revision, progress, .. }: &Deployment) -> Deploy
         revision: revision.number,
         by: revision.by.clone(),
         trigger: revision.cause.clone(),
+        created: revision.at,
+        changes: revision.changes.iter().cloned().collect(),
         started: progress.started,
         ended: progress.ended,
         state: progress.state,

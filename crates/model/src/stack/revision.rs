@@ -29,6 +29,8 @@ pub struct Revision {
     pub at: ClusterTime,
     /// What made it.
     pub cause: Cause,
+    /// The objects that differed from it when it was made, and those that it prunes.
+    pub changes: BTreeSet<StackObject>,
     /// Services and jobs.
     pub services: Vec<StackService>,
     /// Crons.

@@ -25,7 +25,7 @@ pub struct StackView {
     pub last_good: Option<u64>,
     /// The number of its services and jobs.
     pub services: u32,
-    /// How many of them are neither degraded nor failed.
+    /// How many of them match the revision and are neither degraded nor failed.
     pub as_declared: u32,
     /// `Ready`, `Progressing`, `Degraded` and `Synced`.
     pub conditions: Conditions,
@@ -58,7 +58,11 @@ pub struct DeploymentView {
     pub by: Identity,
     /// What made it.
     pub trigger: Cause,
-    /// When the deployment began.
+    /// When the revision was made.
+    pub created: ClusterTime,
+    /// The services, jobs and crons that the revision has changed or pruned.
+    pub changes: Vec<StackObject>,
+    /// When its latest deployment began. The same files again are deployed as the same revision.
     pub started: ClusterTime,
     /// When it ended.
     pub ended: Option<ClusterTime>,

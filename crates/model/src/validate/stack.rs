@@ -10,6 +10,9 @@ use crate::{
 
 /// The limit of a label's value is higher, but no service's name could begin with a longer one.
 const MAX_NAME: usize = 63;
+/// Each revision stores the spared objects.
+const MAX_SPARED: usize = 2_048;
+const MAX_SPARED_NAME: usize = 256;
 
 pub(super) fn validate_stack(StackRequest { name, action, .. }: &StackRequest) -> Vec<Problem> {
     let mut problems = Problems::default();
@@ -20,6 +23,10 @@ pub(super) fn validate_stack(StackRequest { name, action, .. }: &StackRequest) -
     if spec.services.is_empty() && spec.crons.is_empty() {
         problems.add("services", "a stack needs a service or a cron");
     }
+    problems.at_most(spec.spared.len(), MAX_SPARED, "spared", "objects");
+    problems.ensure(spec.spared.iter().all(|it| it.name.len() <= MAX_SPARED_NAME), "spared", || {
+        format!("a name has at most {MAX_SPARED_NAME} characters")
+    });
     let services = spec
         .services
         .iter()

@@ -12,6 +12,7 @@ use model::{
     node::{Availability, NodeState},
     service::{Mode, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
 };
+use model::{service::task::Task, status::ReasonCode};
 use store::Store;
 
 use crate::{engine::app::Behaviour, knobs::FaultProfile, world::World};
@@ -46,6 +47,8 @@ impl World {
                 self.checks.floors.by_service.remove(&service.id);
                 continue;
             }
+            // A drain ends at its deadline, also if the successor still waits for a dependency.
+            let all_there = all_there && !store.replicas_of_service(service.id).any(waits_for_dependency);
             let known = self.checks.floors.by_service.get(&service.id).copied();
             let least = least(service, replicas);
             let full = self.fit(service.id).len() == replicas as usize && is_known_fit(store, service);
@@ -92,6 +95,10 @@ impl World {
             live.filter(|c| c.is_healthy() && c.labels.is_some_and(|labels| labels.service == service));
         ours.filter_map(|c| self.checks.slots.get(&c.labels?.task).map(|(_, slot)| *slot)).collect()
     }
+}
+
+fn waits_for_dependency(task: &Task) -> bool {
+    task.is_active() && task.pending.as_ref().is_some_and(|pending| pending.message.is(ReasonCode::WaitsFor))
 }
 
 fn least(service: &Service, replicas: u32) -> usize {

@@ -215,6 +215,7 @@ impl World {
                 && sound
                 && store.nodes().any(has_all)
                 && !self.waits_for_an_operator(store)
+                && !super::i33_stacks::lacks_dependency(store, service)
                 && store.nodes().any(takes);
             let what = || {
                 let (time, pending, inherited) = (store.time(), &task.pending, &task.inherited);

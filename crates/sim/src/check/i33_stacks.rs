@@ -2,7 +2,9 @@
 //! service runs ahead of its migration, and none is rolled back past one unasked.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use model::service::release::Release;
 use model::{
     service::{Service, job::JobState},
     stack::{Cause, Deployment, DeploymentState, Stack, is_of},
@@ -34,6 +36,9 @@ impl World {
         let wrong = match state {
             _ if runs_ahead(before, store, newest) => {
                 Some(format!("{WEB} has its new release before its migration is complete"))
+            }
+            _ if returns_past_migration(before, store, newest) => {
+                Some(format!("{WEB} has rolled back past its migration by itself"))
             }
             _ if !is_news => None,
             DeploymentState::Succeeded if !matches!(newest.revision.cause, Cause::Image { .. }) => {
@@ -74,6 +79,26 @@ pub(super) fn unfinished(store: &Store) -> Option<(String, Vec<String>)> {
     let what =
         format!("revision {} of the stack is {}: {:?}", revision.number, progress.state, progress.message);
     progress.state.is_progressing().then(|| (what, vec![STACK.to_owned()]))
+}
+
+/// Whether a service waits for a failed job or a broken service that a deployment has left. One that a
+/// rollback has restored must run.
+pub(super) fn lacks_dependency(store: &Store, service: &Service) -> bool {
+    let is_lacking = |name: &String| {
+        store.service_by_name(name).is_none_or(|needed| match &needed.job {
+            Some(job) => job.state == JobState::Failed,
+            None => !store
+                .replicas_of_service(needed.id)
+                .any(|task| task.is_active() && task.observed.is_healthy()),
+        })
+    };
+    let is_excused = |stack: &Stack| match &stack.newest().progress {
+        progress if progress.state == DeploymentState::RolledBack => {
+            !progress.steps.contains_key(&service.spec.name)
+        }
+        progress => progress.state != DeploymentState::Succeeded,
+    };
+    store.stack_of(service).is_some_and(is_excused) && service.spec.needs.iter().any(is_lacking)
 }
 
 fn services(store: &Store) -> impl Iterator<Item = &Service> {
@@ -123,6 +148,19 @@ fn runs_ahead(before: &Store, store: &Store, deployment: &Deployment) -> bool {
         && completed_migration(store, deployment).is_none()
 }
 
+fn returns_past_migration(before: &Store, store: &Store, deployment: &Deployment) -> bool {
+    let Some((old, web)) = before.service_by_name(WEB).zip(store.service_by_name(WEB)) else { return false };
+    let is_automatic =
+        |it: &&Arc<Release>| it.number > old.template && it.returns_to.is_some() && it.deployment.is_none();
+    let left = old.release(old.template).filter(|it| it.deployment == Some(deployment.revision.number));
+    let follows = left
+        .zip(completed_migration(store, deployment))
+        .is_some_and(|(release, job)| (deployment.progress.started..=release.at).contains(&job.created));
+    follows
+        && deployment.revision.cause == Cause::Files
+        && web.release(web.template).filter(is_automatic).is_some()
+}
+
 fn unlike_revision(store: &Store, deployment: &Deployment) -> Option<String> {
     let live = versions(store);
     let wanted = deployment.revision.services.iter().map(|it| &it.spec).filter(|spec| spec.job.is_none());
@@ -146,8 +184,10 @@ fn unlike_rest(store: &Store, deployment: &Deployment, rest: &Versions) -> Optio
     if live != *rest {
         return Some(format!("its services are {live:?} for {rest:?}"));
     }
-    let has_migrated =
-        completed_migration(store, deployment).is_some_and(|job| job.created >= deployment.progress.started);
+    // A rollback runs the previous job again if the deployment has removed it.
+    let has_migrated = !deployment.progress.steps.contains_key(MIGRATION)
+        && completed_migration(store, deployment)
+            .is_some_and(|job| job.created >= deployment.progress.started);
     let changes_web = rest
         .get(WEB)
         .zip(deployment.revision.service(WEB))

@@ -46,6 +46,7 @@ pub(crate) use i09_no_restart::note_health;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use model::stack::{Deployment, Step};
 use model::{
     id::{ServiceId, TaskId},
     service::Slot,
@@ -318,6 +319,32 @@ impl World {
                     state.message
                 )
             });
+        }
+        for stack in store.stacks() {
+            let Deployment { revision, progress, .. } = stack.newest();
+            if before
+                .and_then(|before| before.stack(&stack.name))
+                .is_none_or(|old| old.generation != stack.generation)
+            {
+                self.trace.line(now, || {
+                    let step = |(name, step): (&String, &Step)| match &step.applied {
+                        _ if step.is_pending => format!("{name} pending"),
+                        Some(applied) if applied.is_removal => format!("{name} removed"),
+                        Some(applied) if applied.is_release => format!("{name} v{}", applied.release.0),
+                        _ => format!("{name} unchanged"),
+                    };
+                    let steps = Vec::from_iter(progress.steps.iter().map(step)).join(", ");
+                    format!(
+                        "@{} stack {} revision {} ({}) {} [{steps}] {}",
+                        store.applied(),
+                        stack.name,
+                        revision.number,
+                        revision.cause,
+                        progress.state,
+                        progress.message
+                    )
+                });
+            }
         }
         for node in store.nodes() {
             let old = before.and_then(|before| before.node(node.id));

@@ -6,6 +6,7 @@ use control::stack::{
     Executor as _, Facts, Refused, advance, check, live, of_files, of_removal, of_rollback, plan, rehearse,
     remove_surplus_first, rollback_target, start, warnings,
 };
+use model::service::{Service, release::Release};
 use model::{
     access::identity::Identity,
     cluster::Object,
@@ -22,6 +23,7 @@ use model::{
     status::ReasonCode,
     traffic::network::NetworkSpec,
 };
+use store::Store;
 
 use super::{lookups::Lookups, rehearsal::Rehearsal};
 use crate::access::token_team;
@@ -72,7 +74,9 @@ fn begin(
     let none = Stack { name: name.clone(), generation: Generation(0), deployments: Vec::new() };
     let mut change = StackChange::new(stack.as_deref().unwrap_or(&none), by, store.time());
     if let (StackAction::Rollback(options), Some(stack)) = (&request.action, &stack)
-        && (options.once && is_rollback(stack.newest()))
+        && (options.once
+            && (is_rollback(stack.newest())
+                || later_releases(&store, stack).any(|(_, release)| release.returns_to.is_some())))
     {
         return Ok(change);
     }
@@ -119,6 +123,18 @@ fn dry_run(
         found.differences.push(Difference { effect, ..difference });
     }
     Ok(found)
+}
+
+/// The newest release of each service, if it came after the stack's newest revision, such as from a pipeline.
+fn later_releases<'s>(store: &'s Store, stack: &Stack) -> impl Iterator<Item = (&'s Service, &'s Release)> {
+    let newest = stack.newest();
+    let releases =
+        live::services(store, &stack.name).filter_map(|it| Some((it, &**it.release(it.template)?)));
+    releases.filter(|(_, release)| {
+        release.deployment.is_none()
+            && !newest.progress.state.is_active()
+            && Some(release.at) > newest.progress.ended
+    })
 }
 
 /// Whether a deployment leads back to an earlier revision, or has led there.
@@ -173,7 +189,12 @@ impl<'a, 'p> Admission<'a, 'p> {
             }
             StackAction::Rollback(options) => {
                 let stack = self.stack.ok_or_else(not_found)?;
-                let target = rollback_target(stack, options)?;
+                // An image whose rollout has not succeeded has no revision, so the current one is the last good one.
+                let is_unfinished = later_releases(self.rehearsal.store(), stack)
+                    .any(|(service, release)| release.returns_to.is_none() && !service.is_rolled_out());
+                let current = Some(stack.current())
+                    .filter(|it| is_unfinished && options.to.is_none() && it.progress.is_good);
+                let target = current.map_or_else(|| rollback_target(stack, options), Ok)?;
                 let newest = stack.newest();
                 if options.to.is_none() && newest.progress.state == DeploymentState::RolledBack {
                     self.plan.notes.push(message!(RolledBackAlready { revision: newest.revision.number }));
@@ -194,7 +215,9 @@ impl<'a, 'p> Admission<'a, 'p> {
             self.plan.notes.push(message!(ValuesNotCompared));
             return Ok(deployment);
         }
-        if let Err(error) = check(&store, &deployment, &files.external_volumes) {
+        if let Err(error) =
+            self.may_take_over(&deployment).and_then(|()| check(&store, &deployment, &files.external_volumes))
+        {
             self.plan.refusal.get_or_insert(error);
         }
         match self.rehearse(&mut deployment) {
@@ -216,6 +239,43 @@ impl<'a, 'p> Admission<'a, 'p> {
             }
         }
         Ok(deployment)
+    }
+
+    /// A failure would also roll back what a superseded deployment has changed, and the managers then ask no role.
+    fn may_take_over(&mut self, deployment: &Deployment) -> Result<(), ApiError> {
+        let active =
+            self.stack.map(|stack| &stack.newest().revision).filter(|it| it.by != deployment.revision.by);
+        let (Some(active), Some(base)) = (active, &deployment.base) else { return Ok(()) };
+        let store = self.rehearsal.store().clone();
+        for (name, _) in deployment.progress.steps.iter().filter(|(_, step)| step.applied.is_some()) {
+            let back = match (
+                live::service(&store, &base.stack, name),
+                base.service(name).map(|it| it.spec.clone()),
+            ) {
+                (Some(live), Some(spec)) if live.job.is_none() => Request::UpdateService {
+                    service: live.id.to_string(),
+                    expected: live.generation,
+                    spec,
+                    keeps_image: false,
+                },
+                (Some(live), _) => Request::RemoveService(live.id.to_string()),
+                (None, Some(spec)) => Request::CreateService(spec),
+                (None, None) => continue,
+            };
+            let (outcome, _) =
+                self.rehearsal.trial(|rehearsal| rehearsal.take(back, StepNote::default(), false));
+            if let Some(error) =
+                outcome.err().filter(|it| it.code == ErrorCode::Denied && !it.has(ReasonCode::QuotaExceeded))
+            {
+                let message = message!(DeploymentOfOthers {
+                    stack: base.stack,
+                    revision: active.number,
+                    by: active.by
+                });
+                return Err(ApiError::new(ErrorCode::Conflict, message.because(error.message)));
+            }
+        }
+        Ok(())
     }
 
     /// Tries all steps, and returns them. Pruned services go first if the others need their quota.

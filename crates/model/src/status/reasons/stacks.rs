@@ -9,6 +9,9 @@ macro_rules! stacks { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next!
         "published ports present the new certificate {secret} at once, and a rollback keeps it";
     ChangedByHand { service: String } =>
         "service {service} was changed or removed during the deployment: orchctl service history {service}";
+    ComposeTooLarge =>
+        "the Compose files need too much memory or time to be read; check their variables, anchors and \
+         includes";
     CronStaysSuspended { cron: String } => "cron {cron} stays suspended: orchctl cron resume {cron}";
     DataLeftBehind { service: String, former: String, data: String, target: String, advice: String } =>
         "service {service} would start without the data that service {former} has in {data} at {target}: \
@@ -17,9 +20,12 @@ macro_rules! stacks { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next!
         "{object} needs {service}, and starts no new container without it";
     DeployedImageKept { service: String, image: String, file_image: String } =>
         "service {service} keeps its deployed image {image} until the files name another one than {file_image}";
-    DeploymentIs { stack: String, revision: u64, state: String } => "stack {stack}: revision {revision} is {state}";
+    DeploymentIs { stack: String, revision: u64, state: String } => "revision {revision} of stack {stack}: {state}";
+    DeploymentOfOthers { stack: String, revision: u64, by: String } =>
+        "revision {revision} of stack {stack} by {by} has not ended, and you may not roll it back; wait \
+         for its end";
     DeploymentRuns { stack: String, revision: u64 } =>
-        "revision {revision} of stack {stack} is being deployed; orchctl why {stack} shows its progress";
+        "revision {revision} of stack {stack} is being deployed; orchctl stack history {stack} shows its progress";
     DeploymentWaits { object: String } => "waiting for {object}";
     DirectoryHasTwoWriters { former: String, service: String, target: String } =>
         "services {former} and {service} would both write to {target}: add --prune";
