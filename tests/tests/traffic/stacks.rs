@@ -106,11 +106,9 @@ fn a_stack_is_deployed_changed_broken_taken_back_and_removed() {
     })
     .unwrap_or_else(|error| panic!("{error:#}: {}\n{said}", images()));
     // Healthy replicas do not say that the way back has ended: they are watched for a while.
-    let (code, said) = wait::until("the way back to end", PATIENCE, || {
-        Some(stack(&site, &[], &["rollback", "lab"]))
-            .filter(|(_, said)| !said.contains("is being rolled back"))
-    })
-    .expect("an end");
+    let has_ended = || site.ok(&["why", "lab"]).contains("revision 4 of stack lab: rolled-back");
+    wait::until_true("the rollback to end", PATIENCE, has_ended).expect("an end");
+    let (code, said) = stack(&site, &[], &["rollback", "lab"]);
     assert!(code == 0 && !images().contains(MIMIC_2), "back to the first deployment: {said}");
 
     assert_eq!(stack(&site, &[], &["drift", "lab"]).0, 0);
@@ -174,8 +172,9 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     assert_eq!(running(), first);
     // The same when nothing but the job changes.
     ends(3, &[("CODE", "9")]);
-    assert!(ends(3, &[("CODE", "9"), ("SCRIPT", "bad")]).contains("goes back as a whole"));
-    assert!(ends(0, &[]).contains("is as declared"), "the job of before is back, and complete");
+    assert!(ends(3, &[("CODE", "9"), ("SCRIPT", "bad")]).contains("was rolled back"));
+    assert!(ends(0, &[]).contains("app_migrate"), "the failed job is replaced");
+    assert_eq!(running(), first);
 
     // In beam time the migration would run days before the service gets its release.
     site.ok(&["freeze", "set", "beam", "--until", "2099-01-01T00:00"]);
@@ -190,6 +189,7 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
 
     ends(3, &[("IMAGE", MIMIC_FAILING), ("VERSION", "3")]);
     site.ok(&["job", "wait", "app_migrate"]);
+    site.ok(&["stack", "rollback", "app", "--keep-migration"]);
     site.whole("app_web", 1);
     assert!(ends(2, &[("INTERNAL", "true")]).contains("cannot change to internal"));
 
@@ -201,11 +201,14 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     wait::until_true("the migration", PATIENCE, runs).expect("it runs");
     let detached = finish(site.cluster.ctl().command(&args).envs(slow).env("MS", "10"));
     let detached = Said::from(detached.expect("orchctl starts"));
-    assert!(detached.code == 5 && detached.err.contains("app_migrate still runs"), "{detached:?}");
+    assert!(
+        detached.code == 0 && site.ok(&["why", "app"]).contains("app_migrate still runs"),
+        "{detached:?}"
+    );
     let mut next = site.cluster.ctl().command(&["stack", "deploy", "-c", args[4], "app"]);
     let mut next = next.envs(slow).env("MS", "10").stderr(Stdio::piped()).spawn().expect("orchctl starts");
     let mut said = BufReader::new(next.stderr.take().expect("piped")).lines().map_while(Result::ok);
-    assert!(said.any(|line| line.contains("waiting for its end")) && runs());
+    assert!(said.any(|line| line.contains("app_migrate still runs")) && runs());
     site.ok(&["job", "rm", "app_migrate"]);
     let rest: Vec<String> = said.collect();
     assert!(next.wait().expect("it ends").success(), "{rest:?}");
@@ -215,14 +218,15 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
       seed: { image: '${IMAGE}', command: [work, '10', '4'], restart: 'no', healthcheck: { test: [CMD, /none] } }
       nightly: { image: '${IMAGE}', x-orch: { schedule: '0 3 * * *' } }"#;
     std::fs::write(&compose, seeded).expect("a file");
-    let said = ends(1, &[]);
-    assert!(said.contains("Deploy again to change cron app-nightly"), "{said}");
-    assert!(ends(1, &[]).contains("all else is deployed"));
+    site.ok(&["stack", "rm", "app"]);
+    for _ in 0..2 {
+        assert!(ends(1, &[]).contains("service app_seed has ended with a failure"));
+    }
     site.ok(&["cron", "inspect", "app-nightly"]);
 }
 
 #[test]
-fn a_release_waits_for_its_database_and_the_next_deployment_ends_its_pause() {
+fn a_release_waits_for_its_database_and_does_not_come_if_that_is_rolled_back() {
     let Some(site) = Site::start("the order of releases", 1) else { return };
     let deploy = |image, flags: &[&str]| {
         let variables = [("IMAGE", image), ("DB", image), ("PORT", "8080")];
@@ -232,10 +236,11 @@ fn a_release_waits_for_its_database_and_the_next_deployment_ends_its_pause() {
     deploy(MIMIC_1, &[]);
     site.ok(&["freeze", "set", "beam", "--until", "2099-01-01T00:00"]);
     deploy(MIMIC_2, &["--detach"]);
-    let says = |words| site.ok(&["why", "lab_web"]).contains(words).then_some(());
-    wait::until("its wait", PATIENCE, || says("begins when service lab_db")).expect("it waits");
+    let says = |words| site.ok(&["why", "lab"]).contains(words).then_some(());
+    wait::until("its wait", PATIENCE, || says("waiting for service lab_db")).expect("it waits");
     site.ok(&["deploy", "abort", "lab_db"]);
-    wait::until("its pause", PATIENCE, || says("has gone back")).expect("it is paused");
+    wait::until("the rollback", PATIENCE, || says("revision 2 of stack lab: rolled-back")).expect("it ends");
+    assert_eq!(site.cluster.service("lab_web").expect("a service")["service"]["template"], 1);
     site.ok(&["freeze", "rm", "beam"]);
     deploy(MIMIC_2, &[]);
     assert!(site.ok(&["deploy", "status", "lab_web"]).contains("2 replicas run it"));
@@ -282,12 +287,12 @@ fn a_deployment_waits_for_a_new_migration_and_for_the_release_behind_one() {
     let (mut first, _said) = begin(&site, &["deploy", "-c", "-"], &text(1));
     wait::until_true("the migration", PATIENCE, migrates).expect("it runs");
     first.kill().and_then(|()| first.wait()).expect("killed");
-    let refused = deploy(2, "--detach");
-    assert!(refused.code == 5 && refused.err.contains("still runs"), "{refused:?}");
+    assert_eq!(deploy(2, "--detach").code, 0);
+    assert!(site.ok(&["why", "app"]).contains("app_migrate still runs") && migrates());
 
     assert_eq!(deploy(1, "--detach").code, 0);
     let (mut next, mut said) = begin(&site, &["deploy", "-c", "-"], &text(2));
-    assert!(said.any(|line| line.contains("waiting for its end")));
+    assert!(said.any(|line| line.contains("app_migrate still runs")));
     end(&site, "app_migrate");
     wait::until_true("the next migration", PATIENCE, || {
         site.cluster.ctl().say(&["job", "inspect", "--spec", "app_migrate"]).out.contains(r#"V = "2""#)
@@ -315,13 +320,11 @@ fn a_removal_ends_crons_first_and_a_deployment_waits_for_all_of_it() {
     wait::until_true("its stop", PATIENCE, stops).expect("it begins");
     assert_eq!(site.ok(&["cron", "ls", "--quiet"]), "");
     let (mut deployment, mut said) = begin(&site, &["deploy", "-c", "-"], &text);
-    assert!(said.any(|line| line.contains("are being removed")));
+    assert!(said.any(|line| line.contains("waiting for service app_web")));
     end(&site, "app_web");
     let said: Vec<String> = removing.chain(said).collect();
-    assert!(
-        [&mut removal, &mut deployment].map(|it| it.wait().expect("it ends").success()) == [true; 2],
-        "{said:?}"
-    );
+    let codes = [&mut removal, &mut deployment].map(|it| it.wait().expect("it ends").code());
+    assert_eq!(codes, [Some(5), Some(0)], "the deployment supersedes the removal: {said:?}");
     site.ok(&["cron", "inspect", "app-nightly"]);
 }
 
@@ -344,13 +347,13 @@ fn a_migration_is_waited_for_if_only_a_cron_needs_it_and_if_it_is_renamed() {
     };
     let failed = deploy("migrate", ["2000", "9"], &[]);
     assert!(failed.code != 0 && failed.err.contains("job app_migrate has failed"), "{failed:?}");
-    assert_ne!(site.cluster.ctl().say(&["cron", "inspect", "app-report"]).code, 0);
+    assert!(!site.ok(&["job", "ls"]).contains("app-report"));
 
     assert_eq!(deploy("migrate", ["600000", "0"], &["--detach"]).code, 0);
     let runs = || site.ok(&["job", "ps", "app_migrate"]).contains("running");
     wait::until_true("the migration", PATIENCE, runs).expect("it runs");
     for job in ["migrate", "upgrade"] {
-        let refused = deploy(job, ["10", "0"], &["--detach", "--prune"]);
-        assert!(refused.code == 5 && refused.err.contains("app_migrate still runs"), "{refused:?}");
+        let waiting = deploy(job, ["10", "0"], &["--timeout", "3s", "--prune"]);
+        assert!(waiting.code == 7 && waiting.err.contains("app_migrate still runs") && runs(), "{waiting:?}");
     }
 }

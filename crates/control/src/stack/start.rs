@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
+use model::stack::Applied;
 use model::{
     service::{
         Mode, Service, ServiceSpec, TaskTemplate,
@@ -91,6 +92,14 @@ pub fn start(store: &Store, stack: Option<&Stack>, mut revision: Revision, prune
 fn take_over(store: &Store, active: &Deployment, progress: &mut Progress, base: &mut Revision) {
     for (name, step) in &active.progress.steps {
         let Some(applied) = &step.applied else { continue };
+        // Its own rollback may have led to the release of a deployment that was superseded too.
+        let before = active.base.as_ref().and_then(|base| base.service(name));
+        let is_astray = |live: &&Service| {
+            has_returned(live, applied) && before.is_some_and(|it| it.spec.template != live.spec.template)
+        };
+        let astray = live::service(store, &base.stack, name).filter(is_astray);
+        let applied = &astray
+            .map_or_else(|| applied.clone(), |live| Applied { release: live.template, ..applied.clone() });
         let is_ours = |live: &Service| {
             live.id == applied.id && !has_returned(live, applied) && !is_changed_by_hand(live, applied)
         };
@@ -99,7 +108,7 @@ fn take_over(store: &Store, active: &Deployment, progress: &mut Progress, base: 
             // A rollback has no base, and what it has restored stays.
             if active.revision.cause == Cause::Files {
                 base.services.retain(|service| service.spec.name != *name);
-                base.services.extend(active.base.as_ref().and_then(|base| base.service(name)).cloned());
+                base.services.extend(before.cloned());
             }
         }
     }

@@ -73,9 +73,11 @@ fn a_change_of_roles_holds_for_the_next_request_and_a_removal_for_good() {
 }
 
 #[test]
-fn whoever_forgets_the_label_of_the_team_is_told_it() {
+fn a_member_of_one_team_needs_no_label_and_one_of_several_is_told_it() {
     let mut world = World::new(96);
-    let ann = create(&mut world, "ann", &["team:app=mx"]);
+    let ann = create(&mut world, "ann", &["team:app=mx", "team:app=saxs"]);
+    let bob = create(&mut world, "bob", &["team:app=em"]);
+    world.insist(bob, Request::CreateService(spec("cryo", 1).into())).expect("it is the team's");
     let refused = |world: &mut World, label: Option<&str>| {
         let labels = label.map(|value| ("app".to_owned(), value.to_owned())).into_iter().collect();
         let spec = ServiceSpec { labels, ..spec("report", 1) };
