@@ -7,10 +7,10 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use model::{id::MemberId, request::ApiError};
 use telemetry::{Secret, output, say};
 
-use crate::uploads;
 use crate::{
     cmd::{init, join, membership, recover, restore, run, unlock},
     keyring::Lock,
+    uploads,
 };
 
 /// Where a manager keeps its data unless told otherwise.

@@ -85,7 +85,7 @@ fn convert(name: &str, input: DeployStack) -> Result<(StackSpec, Vec<String>), I
     for (path, encoded) in binary_files {
         let contents = STANDARD
             .decode(encoded)
-            .map_err(|_| vec![Problem::invalid(&format!("binary_files.{path}"), "it is not Base64")])?;
+            .map_err(|_| vec![Problem::invalid(format!("binary_files.{path}"), "it is not Base64")])?;
         all.push((path, contents));
     }
     all.extend(

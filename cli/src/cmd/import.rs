@@ -9,7 +9,6 @@ use std::{collections::BTreeMap, path::Path};
 use declaration::swarm;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
-use model::stack::NAMESPACE;
 use model::{
     cluster::ObjectKind,
     node::Availability,
@@ -18,6 +17,7 @@ use model::{
         item::ItemKind,
         placement::{Attribute, Constraint},
     },
+    stack::NAMESPACE,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};

@@ -2,10 +2,7 @@
 
 use model::{
     message,
-    request::{ApiError, ErrorCode},
-};
-use model::{
-    request::{ClusterStatus, Request},
+    request::{ApiError, ClusterStatus, ErrorCode, Request},
     status::Message,
     time::ClusterTime,
 };

@@ -10,9 +10,9 @@ use model::{
     command::Answer,
     event::EventKind,
     id::TaskId,
-    request::{Request, Response},
+    request::{DeploymentView, Request, Response, StackDetails, StackView},
     service::task::TaskState,
-    stack::{Cause, DeploymentState, DeploymentView, StackDetails, StackView},
+    stack::{Cause, DeploymentState},
     status::{Conditions, Message},
     time::ClusterTime,
 };

@@ -11,8 +11,7 @@ use super::{
     env_file,
     section::{Notes, Section, pair, scalar},
 };
-use spec_flags::Source;
-use spec_flags::{InputError, env::check_env_name};
+use spec_flags::{InputError, Source, env::check_env_name};
 
 /// What its containers get. `variables` are those of its project.
 pub(super) fn read(

@@ -5,8 +5,8 @@ use model::service::{RestartCondition, ServiceSpec, cron::CronSpec, job::JobPoli
 use serde_json::Value;
 
 use super::section::{Section, Verdict, scalar};
-use spec_flags::InputError;
 use spec_flags::{
+    InputError,
     args::{Create, CronSet, OnLostArg, SpecFlags},
     value,
 };

@@ -52,8 +52,7 @@ use serde_json::Value;
 use model::message;
 use section::{Notes, Section};
 pub use section::{Remark, Verdict};
-use spec_flags::Source;
-use spec_flags::{InputError, env::Written};
+use spec_flags::{InputError, Source, env::Written};
 pub use upload::Upload;
 
 use model::stack::NAMESPACE;

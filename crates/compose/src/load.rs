@@ -17,9 +17,8 @@ use super::{
     section::{Notes, Verdict, pair, scalar, short_volume},
     tags::{self, OVERRIDE, RESET, Tree, at, untagged},
 };
-use spec_flags::Source;
 use spec_flags::{
-    InputError,
+    InputError, Source,
     yaml::{as_compose, respell, without_values},
 };
 

@@ -12,8 +12,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::origin;
-use spec_flags::Source;
-use spec_flags::value;
+use spec_flags::{Source, value};
 
 /// What became of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -60,7 +60,7 @@ impl Upload {
         let relative = mounts.filter(|(_, mount)| matches!(&mount.source, MountSource::Bind(path) if Path::new(path).starts_with(UNKNOWN_ROOT)));
         let problems = Vec::from_iter(relative.map(|(service, mount)| {
             let why = format!("the directory mounted at {} is relative; write its absolute path, or give the project's directory", mount.target);
-            Problem::invalid(&format!("services.{}.volumes", short(service, name)), why)
+            Problem::invalid(format!("services.{}.volumes", short(service, name)), why)
         }));
         if problems.is_empty() { Ok(stack) } else { Err(problems.into()) }
     }
@@ -74,7 +74,7 @@ impl Upload {
 fn without_unknown_directory(error: InputError) -> InputError {
     let plain = |text: &str| text.replace(&format!("{UNKNOWN_DIRECTORY}/"), "");
     let problem = |it: &Problem| match it.to_string().contains(UNKNOWN_ROOT) {
-        true => Problem::invalid(&plain(&it.path), plain(it.message.as_str())),
+        true => Problem::invalid(plain(&it.path), plain(it.message.as_str())),
         false => it.clone(),
     };
     InputError {

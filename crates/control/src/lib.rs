@@ -66,6 +66,7 @@ pub use status::{
     explain_jobs::waiting_cron,
     explain_traffic::problems_on_nodes,
     service::{task_node, wanted_beside, wanted_tasks},
+    stacks::explain_stack,
 };
 pub use volume_loss::required_volumes;
 pub use volumes::{

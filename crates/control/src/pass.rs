@@ -21,7 +21,6 @@ use model::{
 use rustc_hash::FxHashMap;
 use store::Store;
 
-use crate::reconcile::pacing::DownServers;
 use crate::{
     claims,
     claims::Claims,
@@ -31,7 +30,7 @@ use crate::{
     home::Home,
     lease, needs, order,
     plan::{IdSource, MAX_DECISIONS},
-    reconcile::{restart, restart::was_rejected_for},
+    reconcile::{pacing::DownServers, restart, restart::was_rejected_for},
     reports::FirstReports,
     room::StuckByNode,
     scheduler::{Batch, Want, nodes::Nodes, place_restart},

@@ -5,10 +5,9 @@ mod stacks;
 
 use std::{net::Ipv4Addr, time::Duration};
 
-use model::access::Scope;
 pub use model::stack::StackRollback;
 use model::{
-    access::{Verb, deployer::DeployVerb, identity::JoinRole},
+    access::{Scope, Verb, deployer::DeployVerb, identity::JoinRole},
     cluster::{Ownership, PullBound, declared::Unit},
     id::{DeployTokenId, MemberId},
     login::{Password, Provider, RoleRule},
@@ -57,7 +56,7 @@ macro_rules! with_operations {
             "Move replicas to nodes that suit them better" post "/rebalance" rebalance(NoInput) -> accepted;
             "Read how a service is reached" get "/services/{name}/endpoints" read_endpoints(NoInput) -> json<model::request::EndpointsView>;
             "List stacks" get "/stacks" list_stacks(NoInput) -> json<$crate::operations::Stacks>;
-            "Read a stack with its revisions, services and drift" get "/stacks/{name}" read_stack(NoInput) -> json<model::stack::StackView>;
+            "Read a stack with its revisions, services and drift" get "/stacks/{name}" read_stack(NoInput) -> json<model::request::StackView>;
             "Begin to deploy Compose files" put "/stacks/{name}" deploy_stack(DeployStack) -> json<$crate::operations::StartedDeployment>;
             "Read what a deployment of Compose files would do" post "/stacks/{name}/diff" diff_stack(DeployStack) -> json<$crate::operations::StackDiff>;
             "Begin to roll a stack back" post "/stacks/{name}/rollback" roll_back_stack(StackRollback) -> json<$crate::operations::StartedDeployment>;

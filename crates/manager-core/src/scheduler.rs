@@ -6,13 +6,12 @@
 use std::time::Duration;
 
 use control::{Control, Fetch};
-use model::status::ReasonCode;
 use model::{
     access::identity::Identity,
     command::{Command, Decision, Rejection},
     id::NodeId,
     service::{Service, cron::CronStep},
-    status::Message,
+    status::{Message, ReasonCode},
     time::{ClusterTime, Instant},
 };
 use planted::Rare;

@@ -7,13 +7,10 @@ use model::service::{Mode, ServiceSpec, item::ItemKind};
 
 use super::{constraint, file, flags, security, spread};
 use crate::{
-    InputError,
+    InputError, Source,
     args::{Create, CreateLists, ModeArg},
-    value::{self, Published},
-};
-use crate::{
-    Source,
     env::{env_file, env_pair},
+    value::{self, Published},
 };
 
 /// The declaration that a command line describes, valid.

@@ -7,8 +7,7 @@ use serde_json::Value;
 
 pub use declaration::{Loaded, tree};
 
-use crate::Source;
-use crate::{InputError, without_excerpt};
+use crate::{InputError, Source, without_excerpt};
 
 /// Reads a declaration; `-` is standard input. JSON when the text begins with `{`, TOML otherwise.
 ///

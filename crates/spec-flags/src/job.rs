@@ -12,9 +12,8 @@ use model::service::{
 };
 
 use super::{create, file};
-use crate::Source;
 use crate::{
-    InputError,
+    InputError, Source,
     args::{Create, CronSet, JobCreate, JobFlags, Run},
     value,
 };

@@ -15,11 +15,11 @@ use model::{
 
 use super::{constraint, file, flags, security, spread};
 use crate::{
-    InputError,
+    InputError, Source,
     args::{Update, UpdateLists},
+    env::env_pair,
     value::{self, Published},
 };
-use crate::{Source, env::env_pair};
 
 /// The changed declaration, valid, and warnings about what else the change takes away.
 ///

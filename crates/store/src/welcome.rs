@@ -15,8 +15,7 @@ use model::{
     time::ClusterTime,
 };
 
-use model::stack::{Cause, StackChange};
-use model::{message, status::Message};
+use model::{command::StackChange, message, stack::Cause, status::Message};
 use planted::Bug;
 
 use crate::Store;

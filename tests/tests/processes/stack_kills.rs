@@ -57,7 +57,8 @@ impl Site {
     fn has_version(&self, service: &str, version: u32) -> bool {
         let view = self.cluster.ctl().json(&["service", "inspect", &format!("shop_{service}")]);
         view.is_ok_and(|view| {
-            view[0]["service"]["spec"]["template"]["container"]["env"]["VERSION"] == version.to_string()
+            view[0]["service"]["spec"]["template"]["container"]["env"]["VERSION"]
+                == version.to_string().as_str()
         })
     }
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use model::access::Scope;
-use model::access::deployer::DeployVerb;
+use model::access::{Scope, deployer::DeployVerb};
 
 use crate::args::{ListFlags, Names};
 

@@ -7,9 +7,9 @@ use model::{
     command::Answer,
     event::{Event, EventKind},
     message,
-    request::{ErrorCode, Request, ServiceView},
+    request::{DeploymentView, ErrorCode, Request, ServiceView, StackDetails, StackView},
     service::task::{Health, TaskState},
-    stack::{Cause, DeploymentState, DeploymentView, StackAction, StackDetails, StackRequest, StackView},
+    stack::{Cause, DeploymentState, StackAction, StackRequest},
     status::{Message, ReasonCode},
 };
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use compose::{Stack, short};
 use model::{
-    request::{Preview, PreviewedTask, Request},
-    stack::{Cause, Difference, DifferenceKind, StackAction, StackObjectKind, StackPlan, StackRequest},
+    request::{Difference, DifferenceKind, Preview, PreviewedTask, Request, StackPlan},
+    stack::{Cause, StackAction, StackObjectKind, StackRequest},
     status::{Message, ReasonCode},
 };
 use serde_json::{Value, json};

@@ -11,9 +11,9 @@ mod files;
 use futures_util::future::join_all;
 use model::{
     message,
-    request::{ApiError, ErrorCode, Request, ServiceRow, TaskFilter},
+    request::{ApiError, DeploymentView, ErrorCode, Request, ServiceRow, StackView, TaskFilter},
     service::cron::Cron,
-    stack::{DeploymentView, NAMESPACE, StackAction, StackRollback, StackView, is_of},
+    stack::{NAMESPACE, StackAction, StackRollback, is_of},
 };
 
 use super::{Session, logs, ps, service};

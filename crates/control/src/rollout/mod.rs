@@ -56,7 +56,6 @@ use model::{
 use planted::Bug;
 
 use self::state::{Blocker, Participation, SlotState};
-use crate::reconnect;
 use crate::{
     claims, enforce, home,
     home::Home,
@@ -66,7 +65,7 @@ use crate::{
         slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
         unready,
     },
-    room,
+    reconnect, room,
     scheduler::Want,
     slots,
     slots::is_under_way,

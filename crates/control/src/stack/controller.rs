@@ -4,12 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     cluster::ObjectKind,
+    command::StepNote,
     message,
     request::{ApiError, ErrorCode, Request},
     service::{RolloutState, Service, cron::cron_of_run},
-    stack::{
-        Applied, Cause, Deployment, DeploymentState, Failure, StackObject, StackObjectKind, Step, StepNote,
-    },
+    stack::{Applied, Cause, Deployment, DeploymentState, Failure, StackObject, StackObjectKind, Step},
     status::Message,
     time::ClusterTime,
 };

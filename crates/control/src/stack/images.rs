@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use model::stack::StackObjectKind;
 use model::{
     service::{RolloutState, Service},
-    stack::{Cause, Deployment, DeploymentState, Progress, Revision, Stack, StackService},
+    stack::{Cause, Deployment, DeploymentState, Progress, Revision, Stack, StackObjectKind, StackService},
     time::ClusterTime,
 };
 use store::Store;

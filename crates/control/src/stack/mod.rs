@@ -13,7 +13,7 @@ pub mod live;
 mod plan;
 mod revise;
 mod start;
-mod status;
+
 mod steps;
 mod verdict;
 
@@ -23,5 +23,5 @@ pub use images::record_images;
 pub use plan::{drift, plan};
 pub use revise::{Facts, of_files, of_removal, of_rollback, rollback_target};
 pub use start::{remove_surplus_first, start};
-pub use status::{explain, waiting};
+
 pub use steps::{Executor, Refused};

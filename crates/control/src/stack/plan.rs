@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use model::{
     legacy::STACK_LABELS,
+    request::{Difference, DifferenceKind},
     service::{
         Mode, Service, ServiceSpec,
         cron::{Cron, CronSpec},
         item::ItemKind,
         job::JobState,
     },
-    stack::{Cause, Deployment, Difference, DifferenceKind, Revision, StackObjectKind, StackService, is_of},
+    stack::{Cause, Deployment, Revision, StackObjectKind, StackService, is_of},
 };
 use store::Store;
 

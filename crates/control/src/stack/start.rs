@@ -2,16 +2,13 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
-use model::stack::Applied;
 use model::{
+    request::{Difference, DifferenceKind},
     service::{
         Mode, Service, ServiceSpec, TaskTemplate,
         container::{ContainerSpec, Mount, MountSource},
     },
-    stack::{
-        Cause, Deployment, Difference, DifferenceKind, Progress, Revision, Stack, StackObjectKind,
-        StackService, Step,
-    },
+    stack::{Applied, Cause, Deployment, Progress, Revision, Stack, StackObjectKind, StackService, Step},
 };
 use store::Store;
 

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use model::{
     cluster::Object,
+    command::StepNote,
     message,
-    request::{ApiError, ErrorCode, Request},
+    request::{ApiError, DifferenceKind, ErrorCode, Request},
     service::{Mode, Service, ServiceSpec, TemplateVersion, job::JobState, task::Task},
-    stack::{Applied, Deployment, DifferenceKind, StackObject, StackObjectKind, StackService, StepNote},
+    stack::{Applied, Deployment, StackObject, StackObjectKind, StackService},
     status::Message,
     time::ClusterTime,
     traffic::route::IngressPort,
@@ -18,10 +19,10 @@ use model::{
 use planted::Bug;
 use store::Store;
 
-use super::verdict::has_returned;
 use super::{
     live,
     plan::{Direction, change, changed_cron, desired, has_other_contents, keep_count, live_cron},
+    verdict::has_returned,
 };
 use crate::reconcile::slot::{fits_nowhere, has_engine, is_healthy, is_on_lost_node};
 

@@ -24,11 +24,10 @@ use model::{
 };
 use store::Store;
 
-use crate::reconcile::lost;
 use crate::{
     certificates, enforce, failover, home, lease, needs, order,
     reconcile::{
-        global, job,
+        global, job, lost,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
     rollout::{hook, message_parts},
@@ -93,7 +92,7 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     let names: BTreeSet<&str> = store.nodes().map(|node| &*node.facts.hostname).collect();
     list.extend(names.into_iter().filter_map(|name| namesakes(store, name)));
     list.extend(store.crons().filter_map(waiting_cron));
-    list.extend(crate::stack::waiting(store));
+    list.extend(super::stacks::waiting(store));
     list.extend(store.deliveries().iter().filter_map(undelivered));
     list.extend(store.deploy_tokens().iter().filter_map(|token| ends_soon(token, store.time())));
     let volumes = || store.cluster().into_iter().flat_map(|cluster| &*cluster.volumes);

@@ -5,3 +5,4 @@ pub(crate) mod explain_jobs;
 pub(crate) mod explain_restarts;
 pub(crate) mod explain_traffic;
 pub(crate) mod service;
+pub(crate) mod stacks;

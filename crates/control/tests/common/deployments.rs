@@ -3,10 +3,10 @@
 use control::stack::{Executor, advance, live, record_images};
 use model::{
     access::identity::Identity,
-    command::{Command, Entry},
+    command::{Command, Entry, StackChange, StackStep, StepNote},
     id::{MemberId, ServiceId},
     request::{ApiError, Request},
-    stack::{Stack, StackChange, StackStep, StepNote},
+    stack::Stack,
 };
 use store::Store;
 

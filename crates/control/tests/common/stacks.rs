@@ -9,11 +9,11 @@ use std::fmt::Write as _;
 use control::stack::{Facts, check, live, of_files, of_removal, of_rollback, rollback_target, start};
 use model::{
     access::identity::Identity,
-    command::Command,
+    command::{Command, StackChange},
     id::{Generation, MemberId},
     request::ApiError,
     service::{RestartCondition, job::JobPolicy},
-    stack::{NAMESPACE, Stack, StackChange, StackRollback},
+    stack::{NAMESPACE, Stack, StackRollback},
 };
 
 use crate::{common::World, plain, set};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::{
-    stack::{Difference, StackView},
+    request::{Difference, StackView},
     status::Message,
 };
 use serde::{Deserialize, Serialize};

@@ -188,7 +188,12 @@ fn objects(kind: ObjectKind) -> [Row; 3] {
         |verb, allowed, request| Row { name: format!("{verb} {kind}"), request, allowed, changes: false };
     [
         row("put", allowed, Request::put(object)),
-        row("delete", allowed, Request::delete(kind, NOTHING)),
+        // A team is told that there is none; it may remove its own.
+        row(
+            "delete",
+            if matches!(kind, ObjectKind::DeployBinding | ObjectKind::Alert) { "AT" } else { allowed },
+            Request::delete(kind, NOTHING),
+        ),
         row("list", READERS, Request::List(kind)),
     ]
 }
@@ -290,7 +295,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
             let (spec, ttl, digest) = (Box::default(), Duration::from_secs(1), TokenDigest([1; 32]));
             ("A", Request::put(Object::DeployToken { spec, ttl, digest }))
         }
-        Kind::RemoveDeployToken => ("A", Request::delete(ObjectKind::DeployToken, nothing())),
+        Kind::RemoveDeployToken => ("AT", Request::delete(ObjectKind::DeployToken, nothing())),
         Kind::ListDeployTokens => (READERS, Request::List(ObjectKind::DeployToken)),
         Kind::GetAudit => ("A", Request::GetAudit { after: 0 }),
         Kind::CheckPolicies => (READERS, Request::CheckPolicies { with: None, ownership: false }),
@@ -326,7 +331,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::Backup => ("AM", Request::Backup(SealTo::Recipients(Vec::new()))),
         // No restore is pending.
         Kind::ConfirmRestore => ("A", Request::ConfirmRestore { keep_credentials: false }),
-        Kind::MoveVolume => ("A", Request::MoveVolume { volume: nothing(), to: None, replace: false }),
+        Kind::MoveVolume => ("AO", Request::MoveVolume { volume: nothing(), to: None, replace: false }),
         Kind::SetVolumeHome => ("A", Request::SetVolumeHome { volume: nothing(), node: nothing() }),
         // Without a task, which is refused.
         Kind::NoteExec => ("M", Request::NoteExec(Box::new(ExecEnd::new(Identity::Anonymous, "exec", "")))),

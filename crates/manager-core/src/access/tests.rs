@@ -10,11 +10,12 @@ use std::{
     time::Duration,
 };
 
+use model::stack::{StackAction, StackRequest};
 use model::{
     access::{
         Extent, UserChange, UserRole, UserSpec, Verb,
         binding::ExchangeRequest,
-        deployer::TokenDigest,
+        deployer::{DeployTokenSpec, TokenDigest},
         identity::{Identity, JoinRole, Role},
         share::ShareSpec,
     },
@@ -182,7 +183,7 @@ get keys                        yyyyyyyy---!
 set issuer                      y-----y----!
 remove issuer                   y-----y----!
 create deploy binding           y-----y----!
-remove deploy binding           y-----y----!
+remove deploy binding           y--yy-y----!
 exchange id token               ----------y!
 list issuers                    yyyyyyyy---!
 list deploy bindings            yyyyyyyy---!
@@ -202,7 +203,9 @@ change session                  yyyyyyy----!
 check session                   yyyyyyy----!
 note refusal                    -------y---!
 note exec                       -------y---!
-move volume                     y-----y----!
+move volume                     yy----y----!
+remove stack                    yy-yy-y----!
+list stacks                     yyyyyyyy---!
 set volume home                 y-----y----!
 back up                         y-----yy---!
 confirm restore                 y-----y----!
@@ -282,6 +285,13 @@ impl World {
                 alongside: None,
             }]));
         }
+        let spec = DeployTokenSpec { name: "ci".into(), ..DeployTokenSpec::default() };
+        world.apply(Command::CreateDeployToken {
+            id: model::id::DeployTokenId(1),
+            spec,
+            digest: model::access::deployer::TokenDigest([0; 32]),
+            expires: ClusterTime(u64::MAX),
+        });
         world.apply(Command::SetCron { id: CronId(1), spec: cron("mx"), next: None });
         world.apply(Command::AddKey { id: KeyId(1), fingerprint: 1 });
         let (address, version, key) = ("m1:1".into(), "1".into(), Some(KeyId(1)));
@@ -663,6 +673,15 @@ fn rows() -> Vec<(&'static str, Request)> {
         ),
         ("note exec", Request::NoteExec(Box::new(end))),
         ("move volume", Request::MoveVolume { volume: "shop".into(), to: None, replace: false }),
+        (
+            "remove stack",
+            Request::Stack(Box::new(StackRequest {
+                name: "lab".into(),
+                action: StackAction::Remove,
+                dry_run: false,
+            })),
+        ),
+        ("list stacks", Request::GetStacks(None)),
         ("set volume home", Request::SetVolumeHome { volume: "shop".into(), node: "n".into() }),
         ("back up", Request::Backup(SealTo::Recipients(Vec::new()))),
         ("confirm restore", Request::ConfirmRestore { keep_credentials: false }),

@@ -10,11 +10,9 @@ use model::{
     service::{ServiceSpec, cron::CronSpec},
     stack::StackAction,
 };
-use store::Owner;
-use store::Store;
+use store::{Owner, Store};
 
-use crate::access::roles;
-use crate::access::token_team;
+use crate::access::{roles, token_team};
 
 /// Gives the objects of a request to the caller's team, where the request names no other.
 pub(super) fn add_team_label(store: &Store, identity: &Identity, request: &mut Request) {

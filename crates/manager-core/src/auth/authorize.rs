@@ -1,16 +1,18 @@
 //! The one check that every request passes, and passes again when it has waited.
 
-use model::access::Scope;
 use model::{
-    access::identity::Identity,
+    access::{Scope, identity::Identity},
     cluster::restore::{CONFIRM_COMMAND, PendingRestore},
     message,
     request::{ApiError, ErrorCode, Request},
 };
 use store::Store;
 
-use crate::access::decide_for_team;
-use crate::{access::decide, auth::deploy_tokens::authorize_deployer, raft::Raft};
+use crate::{
+    access::{decide, decide_for_team},
+    auth::deploy_tokens::authorize_deployer,
+    raft::Raft,
+};
 
 /// Whether an identity may ask something, as the state is applied here. Asked again when a request that had to wait goes on.
 ///

@@ -7,11 +7,10 @@
 
 use std::sync::Arc;
 
-use model::access::{UserRole, deployer::DeployTokenSpec};
-use model::stack::{StackAction, StackRequest};
 use model::{
     access::{
-        deployer::{DeployToken, DeployTokenView, DeployVerb, TokenDigest},
+        UserRole,
+        deployer::{DeployToken, DeployTokenSpec, DeployTokenView, DeployVerb, TokenDigest},
         identity::Identity,
     },
     cluster::{Object, ObjectKind},
@@ -20,13 +19,13 @@ use model::{
     registry::{HUB, tells_registry},
     request::{ApiError, ErrorCode, Request},
     service::{ReleaseNote, Rollout, RolloutStep, ServiceSpec, TemplateVersion, release::ReleaseResult},
+    stack::{StackAction, StackRequest},
     time::ClusterTime,
 };
 use planted::Bug;
 use store::Store;
 
-use crate::access::Person;
-use crate::raft::Raft;
+use crate::{access::Person, raft::Raft};
 
 /// What a request takes.
 enum Need<'a> {
@@ -315,7 +314,7 @@ fn obeys(store: &Store, token: &DeployToken, service: &str, note: &ReleaseNote) 
 pub(crate) fn events_for(store: &Store, identity: &Identity) -> (Option<String>, Option<String>) {
     let Identity::Deployer { id, .. } = identity else { return (None, None) };
     let grant = store.deploy_token(*id).map(|token| token.spec.clone()).unwrap_or_default();
-    (Some(grant.service).filter(|_| grant.stack.is_none()), grant.stack)
+    (grant.stack.is_none().then_some(grant.service), grant.stack)
 }
 
 /// When the authority of a token's time was replaced, if that counts no more. The fingerprint

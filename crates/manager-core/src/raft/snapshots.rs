@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use consensus::{MAX_SNAPSHOT, SnapshotMeta};
-use model::stack::StackAction;
 use model::{
     cluster::Object,
     message,
     request::{ApiError, ErrorCode, Request, Waiting},
+    stack::StackAction,
     status::SubjectKind,
 };
 

@@ -10,9 +10,8 @@ use model::{
     access::{UserRole, hidden::HIDDEN, identity::Identity},
     cluster::alert::AlertView,
     message,
-    request::{ItemView, Response, ServiceView},
+    request::{Difference, ItemView, Response, ServiceView},
     service::{Service, ServiceSpec, TaskTemplate, container::ContainerSpec, cron::Cron, release::Release},
-    stack::Difference,
     status::Message,
     validate::DOCKER_LABEL,
 };

@@ -6,12 +6,12 @@ use control::stack::{drift, live};
 use model::{
     access::identity::Identity,
     message,
-    request::{ApiError, ErrorCode, ServiceRow, ServiceView},
-    service::{Service, job::JobState},
-    stack::{
-        Deployment, DeploymentState, DeploymentView, Difference, DifferenceKind, NAMESPACE, Stack,
-        StackDetails, StackObjectKind, StackView, main_service,
+    request::{
+        ApiError, DeploymentView, Difference, DifferenceKind, ErrorCode, ServiceRow, ServiceView,
+        StackDetails, StackView,
     },
+    service::{Service, job::JobState},
+    stack::{Deployment, DeploymentState, NAMESPACE, Stack, StackObjectKind, main_service},
     status::{Condition, ConditionType, Conditions, Message},
 };
 use store::Store;
@@ -69,7 +69,7 @@ pub(super) fn explain_stack(
     name: &str,
     service_view: impl Fn(&Service) -> ServiceView,
 ) -> Vec<Message> {
-    let Some(state) = control::stack::explain(store, name) else { return Vec::new() };
+    let Some(state) = control::explain_stack(store, name) else { return Vec::new() };
     let mut all = vec![stack_explained_to(store, identity, name, state)];
     let drift = store
         .stack(name)

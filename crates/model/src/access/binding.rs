@@ -7,9 +7,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::Scope;
 use crate::{
     access::{
+        Scope,
         deployer::{DeployToken, DeployTokenSpec, DeployVerb, TokenDigest, granted},
         identity::Identity,
     },

@@ -9,11 +9,15 @@ use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Label, Scope};
-use crate::stack::{NAMESPACE, is_of};
 use crate::{
-    access::identity::Identity, id::DeployTokenId, problems::Problems, registry::ImageName,
-    service::ServiceSpec, text, time::ClusterTime,
+    access::{Label, Scope, identity::Identity},
+    id::DeployTokenId,
+    problems::Problems,
+    registry::ImageName,
+    service::ServiceSpec,
+    stack::label::{NAMESPACE, is_of},
+    text,
+    time::ClusterTime,
 };
 
 /// Deploy tokens of a cluster at most: a few for each service of a large one.

@@ -9,12 +9,14 @@ pub mod deployer;
 pub mod hidden;
 pub mod identity;
 pub mod issuer;
+pub(crate) mod scope;
 pub mod share;
 
 use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::scope::{Label, Scope};
 pub use crate::text::MAX_USER_NAME;
 use crate::{
     access::{deployer::DeployTokenSpec, identity::Identity},
@@ -54,63 +56,10 @@ pub enum UserRole {
     TeamViewer(Scope),
 }
 
-/// `KEY=VALUE`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Label {
-    /// The key.
-    pub key: String,
-    /// The value that it must have.
-    pub value: String,
-}
-
-/// Which services are a team's. In text `SERVICE` or `LABEL=VALUE`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "Team", from = "String", into = "String")
-)]
-pub enum Scope {
-    /// The service (or the cron, with its jobs) of exactly this name.
-    Name(String),
-    /// All services (crons, jobs) that carry this label.
-    Label(Label),
-}
-
 impl Label {
-    /// Whether these labels have it.
-    pub fn is_in(&self, labels: &BTreeMap<String, String>) -> bool {
-        labels.get(&self.key) == Some(&self.value)
-    }
-
     /// Whether a node has it.
     pub fn is_on(&self, node: &Node) -> bool {
         self.is_in(&node.spec.labels)
-    }
-}
-
-impl Scope {
-    /// Whether a service of this name with these labels is in it.
-    pub fn covers(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
-        match self {
-            Self::Name(own) => own == name,
-            Self::Label(label) => label.is_in(labels),
-        }
-    }
-}
-
-impl fmt::Display for Label {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.key, self.value)
-    }
-}
-
-impl fmt::Display for Scope {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Name(name) => f.write_str(name),
-            Self::Label(label) => label.fmt(f),
-        }
     }
 }
 
@@ -139,15 +88,7 @@ impl FromStr for UserRole {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let wrong = || ParseRoleError(text.chars().take(128).collect());
-        let label = |text: &str| {
-            let (key, value) =
-                text.split_once('=').filter(|(key, value)| !key.is_empty() && !value.is_empty())?;
-            Some(Label { key: key.to_owned(), value: value.to_owned() })
-        };
-        let scope = |text: &str| match text.contains('=') {
-            true => label(text).map(Scope::Label),
-            false => (!text.is_empty()).then(|| Scope::Name(text.to_owned())),
-        };
+        let (label, scope) = (Label::parse, Scope::parse);
         match text.split_once(':') {
             None => match text {
                 "admin" => Ok(Self::Admin),
@@ -164,19 +105,6 @@ impl FromStr for UserRole {
 }
 
 stored_as_text!(UserRole);
-
-impl FromStr for Scope {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match format!("team:{}", text.strip_prefix("team:").unwrap_or(text)).parse() {
-            Ok(UserRole::Team(scope)) => Ok(scope),
-            _ => Err("write a team as LABEL=VALUE or SERVICE, as in its role".to_owned()),
-        }
-    }
-}
-
-stored_as_text!(Scope);
 
 /// What an admin declares of a new user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

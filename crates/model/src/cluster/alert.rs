@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::Scope;
 use crate::{
-    access::hidden::HIDDEN,
+    access::{hidden::HIDDEN, scope::Scope},
     cluster::declared::{Declaration, Declared, Unit},
     problems::Problems,
     text,

@@ -8,10 +8,9 @@ use super::{
     declared::{Declaration, Unit},
     sealed::Clear,
 };
-use crate::access::Scope;
 use crate::{
     access::{
-        UserSpec,
+        Scope, UserSpec,
         deployer::{DeployTokenSpec, TokenDigest},
     },
     login::{LoginMethodSpec, Password},

@@ -360,7 +360,7 @@ impl Cluster {
         &'a self,
         spec: &'a crate::service::ServiceSpec,
     ) -> impl Iterator<Item = &'a FormerHome> {
-        let stack = spec.labels.get(crate::stack::NAMESPACE);
+        let stack = spec.labels.get(crate::stack::label::NAMESPACE);
         let is_of_stack = move |home: &&FormerHome| {
             stack.and_then(|stack| home.service.strip_prefix(stack)).is_some_and(|name| name.starts_with('_'))
         };

@@ -2,6 +2,7 @@
 //! it is built, so that every version of the software applies it the same way.
 
 mod decision;
+mod stack;
 
 use std::{net::Ipv4Addr, sync::Arc};
 
@@ -34,7 +35,6 @@ use crate::{
         cron::CronSpec,
         item::{ItemKind, ItemSpec, NewVersion},
     },
-    stack::StackChange,
     status::Message,
     time::ClusterTime,
     traffic::{acme::Certificate, network::NetworkSpec},
@@ -42,6 +42,7 @@ use crate::{
 };
 
 pub use decision::Decision;
+pub use stack::{StackChange, StackStep, StepNote};
 
 /// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

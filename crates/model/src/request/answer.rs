@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::error::ApiError;
+use super::{StackPlan, StackView, error::ApiError};
 use crate::{
     access::{
         User, Verdict, Whoami, binding::Binding, deployer::DeployTokenView, identity::Identity,
@@ -27,7 +27,6 @@ use crate::{
     policy::{Policy, Refusal},
     registry::LoginKind,
     service::{Service, Slot, cron::Cron, item::ItemSpec, task::Task},
-    stack::{StackPlan, StackView},
     status::{Conditions, Message, ObjectRef},
     time::ClusterTime,
     traffic::{Traffic, acme::AcmeView, network::Network, route::IngressPort},

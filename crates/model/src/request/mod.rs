@@ -2,6 +2,7 @@
 
 mod answer;
 pub(crate) mod error;
+mod stack;
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,6 +15,7 @@ pub use answer::{
     Response, ServiceRow, ServiceView, SlotPhase, SlotStatus, TaskNode, TaskRow, Waiting,
 };
 pub use error::{ApiError, ErrorCode};
+pub use stack::{DeploymentView, Difference, DifferenceKind, StackDetails, StackPlan, StackView};
 
 pub use crate::id::Reference;
 use crate::{

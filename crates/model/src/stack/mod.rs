@@ -3,38 +3,28 @@
 //! A client sends a [`StackSpec`]. The leader checks all of it and stores it as a [`Revision`], together with a
 //! [`Deployment`] that any leader can continue. The objects of a stack carry the label [`NAMESPACE`].
 
-mod change;
-mod deployment;
+pub(crate) mod deployment;
+pub(crate) mod label;
 mod request;
 mod revision;
-mod view;
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    change::{StackChange, StackStep, StepNote},
     deployment::{Applied, Deployment, DeploymentState, Failure, Progress, Step},
+    label::{NAMESPACE, is_of},
     request::{StackAction, StackItem, StackRequest, StackRollback, StackSpec},
     revision::{Cause, Revision, StackService},
-    view::{DeploymentView, Difference, DifferenceKind, StackDetails, StackPlan, StackView},
 };
 use crate::{id::Generation, service::item::ItemKind};
-
-/// The label with the stack's name, as Docker's tools know it.
-pub const NAMESPACE: &str = "com.docker.stack.namespace";
 
 /// How long a removed service runs on at most, for services of its stack that stop before it.
 pub const KEPT_FOR_USERS: Duration = Duration::from_secs(300);
 
 /// The revisions that a stack keeps, among them the current and the last good one.
 pub const KEPT_REVISIONS: usize = 10;
-
-/// Whether an object with these labels belongs to a stack.
-pub fn is_of(stack: &str, labels: &BTreeMap<String, String>) -> bool {
-    labels.get(NAMESPACE).is_some_and(|name| name == stack)
-}
 
 /// The name in the cluster of the service that is called like its stack.
 pub fn main_service(stack: &str) -> String {

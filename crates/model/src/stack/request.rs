@@ -18,7 +18,7 @@ pub struct StackRequest {
     pub name: String,
     /// What to deploy.
     pub action: StackAction,
-    /// Change nothing, and answer with a [`StackPlan`](super::StackPlan).
+    /// Change nothing, and answer with a [`StackPlan`](crate::request::StackPlan).
     pub dry_run: bool,
 }
 

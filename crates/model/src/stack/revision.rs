@@ -5,9 +5,8 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{StackObject, StackObjectKind};
-use crate::access::Scope;
 use crate::{
-    access::identity::Identity,
+    access::{Scope, identity::Identity},
     service::{ImagePin, ServiceSpec, cron::CronSpec, item::ItemKind},
     time::ClusterTime,
     traffic::network::NetworkSpec,

@@ -10,9 +10,9 @@ use std::{
 use model::{
     id::ServiceId,
     node::{Availability, NodeState},
-    service::{Mode, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
+    service::{Mode, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder, task::Task},
+    status::ReasonCode,
 };
-use model::{service::task::Task, status::ReasonCode};
 use store::Store;
 
 use crate::{engine::app::Behaviour, knobs::FaultProfile, world::World};

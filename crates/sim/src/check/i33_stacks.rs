@@ -1,12 +1,10 @@
 //! I33: whoever dies, a deployment ends as its revision or as the state before it, or is paused with a reason. No
 //! service runs ahead of its migration, and none is rolled back past one unasked.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use model::service::release::Release;
 use model::{
-    service::{Service, job::JobState},
+    service::{Service, job::JobState, release::Release},
     stack::{Cause, Deployment, DeploymentState, Stack, is_of},
 };
 use store::Store;

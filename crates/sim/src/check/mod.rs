@@ -46,10 +46,10 @@ pub(crate) use i09_no_restart::note_health;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use model::stack::{Deployment, Step};
 use model::{
     id::{ServiceId, TaskId},
     service::Slot,
+    stack::{Deployment, Step},
 };
 use store::Store;
 

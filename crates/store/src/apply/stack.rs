@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use model::{
-    command::{Answer, Command, Entry, Rejection},
+    command::{Answer, Command, Entry, Rejection, StackChange, StackStep, StepNote},
     event::EventKind,
     message,
-    stack::{Deployment, DeploymentState, KEPT_REVISIONS, Stack, StackChange, StackStep, StepNote},
+    stack::{Deployment, DeploymentState, KEPT_REVISIONS, Stack},
     status::Message,
     time::ClusterTime,
 };

@@ -3,12 +3,14 @@
 use declaration::operations::{DeployStack, NoInput, StackDiff, Stacks, StartedDeployment};
 use model::{
     command::Answer,
-    request::{ApiError, Request, Response},
-    stack::{StackAction, StackPlan, StackRequest, StackRollback, StackView},
+    request::{ApiError, Request, Response, StackPlan, StackView},
+    stack::{StackAction, StackRequest, StackRollback},
 };
 
-use crate::http::{Caller, Refusal, unexpected};
-use crate::uploads;
+use crate::{
+    http::{Caller, Refusal, unexpected},
+    uploads,
+};
 
 pub(super) async fn list_stacks(caller: Caller, _: String, _: NoInput) -> Result<Stacks, Refusal> {
     Ok(Stacks { items: caller.read_state(Request::GetStacks(None)).await?.try_into()? })

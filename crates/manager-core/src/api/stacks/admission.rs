@@ -6,19 +6,17 @@ use control::stack::{
     Executor as _, Facts, Refused, advance, check, live, of_files, of_removal, of_rollback, plan, rehearse,
     remove_surplus_first, rollback_target, start, warnings,
 };
-use model::service::{Service, release::Release};
 use model::{
     access::identity::Identity,
     cluster::Object,
-    command::{Answer, Command},
+    command::{Answer, Command, StackChange, StackStep, StepNote},
     id::Generation,
     message,
-    request::{ApiError, ErrorCode, Reply, Request, Response},
-    service::{ServiceSpec, item::ItemKind},
+    request::{ApiError, Difference, DifferenceKind, ErrorCode, Reply, Request, Response, StackPlan},
+    service::{Service, ServiceSpec, item::ItemKind, release::Release},
     stack::{
-        Cause, Deployment, DeploymentState, Difference, DifferenceKind, Revision, Stack, StackAction,
-        StackChange, StackItem, StackObject, StackObjectKind, StackPlan, StackRequest, StackSpec, StackStep,
-        StepNote, is_of,
+        Cause, Deployment, DeploymentState, Revision, Stack, StackAction, StackItem, StackObject,
+        StackObjectKind, StackRequest, StackSpec, is_of,
     },
     status::ReasonCode,
     traffic::network::NetworkSpec,
@@ -26,8 +24,8 @@ use model::{
 use store::Store;
 
 use super::{lookups::Lookups, rehearsal::Rehearsal};
-use crate::access::token_team;
 use crate::{
+    access::token_team,
     api::{Parts, changes::submit_with},
     auth::authorize::authorize,
     effects::ask::Ask,

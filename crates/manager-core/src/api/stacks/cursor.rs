@@ -8,9 +8,9 @@ use std::{
 use control::stack::{Executor as _, advance, live, record_images};
 use model::{
     cluster::ObjectKind,
-    command::Command,
+    command::{Command, StackChange},
     id::Generation,
-    stack::{Stack, StackChange},
+    stack::Stack,
     time::Instant,
 };
 use store::{Change, Store};

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use control::stack::Executor;
-use model::access::Scope;
 use model::{
-    access::identity::Identity,
+    access::{Scope, identity::Identity},
     audit::Origin,
-    command::{Answer, Command, Entry},
+    command::{Answer, Command, Entry, StackStep, StepNote},
     request::{ApiError, Preview, Request},
     service::item::ItemKind,
-    stack::{Revision, StackStep, StepNote},
+    stack::Revision,
 };
 use proto::codec::Message as _;
 use store::Store;

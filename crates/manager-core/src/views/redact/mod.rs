@@ -15,9 +15,9 @@ use model::{
         identity::Identity,
         share::{Resource, ResourceKind},
     },
-    request::{ItemView, NodeView, Response},
+    request::{Difference, ItemView, NodeView, Response, StackDetails, StackView},
     service::Service,
-    stack::{self, Difference, StackDetails, StackView},
+    stack::{self},
 };
 
 use store::Owner;

@@ -8,7 +8,7 @@ use model::{
 };
 use store::Store;
 
-use super::live;
+use crate::stack::live;
 
 fn describe(deployment: &Deployment) -> Message {
     let (revision, progress) = (&deployment.revision, &deployment.progress);
@@ -17,12 +17,12 @@ fn describe(deployment: &Deployment) -> Message {
 }
 
 /// The state of a stack's newest deployment; `None`: there is no such stack.
-pub fn explain(store: &Store, name: &str) -> Option<Message> {
+pub fn explain_stack(store: &Store, name: &str) -> Option<Message> {
     live::find(store, name).map(|stack| describe(stack.newest()))
 }
 
 /// The stacks that are left between two revisions. A paused rollout is reported with its service.
-pub fn waiting(store: &Store) -> impl Iterator<Item = Waiting> {
+pub(super) fn waiting(store: &Store) -> impl Iterator<Item = Waiting> {
     let needs_person = |Deployment { progress, .. }: &&Deployment| match progress.state {
         DeploymentState::Paused => !progress.message.is(ReasonCode::ServicePaused),
         DeploymentState::Failed => progress.is_returning,

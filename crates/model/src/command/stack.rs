@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Deployment, Progress, Stack};
+use super::Command;
 use crate::{
     access::identity::Identity,
-    command::Command,
     id::Generation,
     service::{ImagePin, TemplateVersion},
+    stack::{Deployment, Progress, Stack},
     time::ClusterTime,
 };
 

@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, DeploymentState, StackObject};
+use super::{ApiError, Preview, ServiceView};
 use crate::{
     access::identity::Identity,
-    request::{ApiError, Preview, ServiceView},
     service::{ServiceSpec, cron::CronSpec},
+    stack::{Cause, DeploymentState, StackObject},
     status::{Conditions, Message},
     time::ClusterTime,
 };
