@@ -57,7 +57,7 @@ fn similar<'a>(
     let meant = services.filter_map(|(service, stack)| {
         let short = stack.map(|stack| compose::short(service, stack));
         let is_meant = [Some(service), short, stack].into_iter().flatten().any(is_near);
-        if is_stack { stack } else { Some(service) }.filter(|_| is_meant)
+        if is_stack { stack } else { Some(service) }.filter(|meant| is_meant && *meant != name)
     });
     std::collections::BTreeSet::from_iter(meant).into_iter().take(SUGGESTED).collect()
 }

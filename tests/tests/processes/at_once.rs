@@ -63,7 +63,9 @@ fn a_deployment_that_waited_for_its_database_leaves_the_job_of_a_later_one_alone
         waiting.join().expect("it ends")
     });
     assert_eq!(said.code, 5, "{said:?}");
-    let job = cluster.ctl().ok(&["job", "inspect", "app_migrate"]).expect("shown");
+    let shown =
+        || cluster.ctl().ok(&["job", "inspect", "app_migrate"]).ok().filter(|job| !job.contains("app:1"));
+    let job = cluster.ask("the next job", PATIENCE, shown).expect("it is created");
     assert!(job.contains("app:3"), "{job}");
 }
 

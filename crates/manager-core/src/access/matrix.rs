@@ -203,8 +203,14 @@ fn declared(kind: ObjectKind) -> (&'static str, Object) {
     match kind {
         ObjectKind::Freeze => ("AOB", Object::Freeze(freeze("run", &[("line", "id23")]))),
         ObjectKind::Volume | ObjectKind::Share => ("AO", kind.empty().expect("a plain kind")),
-        _ => ("A", kind.empty().expect("a plain kind")),
+        _ => ("A", of_other_team(kind.empty().expect("a plain kind"))),
     }
+}
+
+/// Without a team, the object would become that of the team that asks.
+fn of_other_team(mut object: Object) -> Object {
+    object.team_mut().into_iter().for_each(|team| *team = "app=shop".parse().ok());
+    object
 }
 
 /// The row of a kind.
@@ -250,7 +256,10 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::RemoveMember => ("A", Request::RemoveMember(MemberId(99))),
         Kind::ReplaceMember => ("M", Request::ReplaceMember { address: String::new(), csr: String::new() }),
         Kind::UpdateMember => ("M", Request::UpdateMember { address: String::new(), version: String::new() }),
-        Kind::CreateNetwork => ("AO", Request::put(Object::Network(NetworkSpec::default()))),
+        Kind::CreateNetwork => {
+            let labels = [("app".to_owned(), "shop".to_owned())].into();
+            ("AO", Request::put(Object::Network(NetworkSpec { labels, ..NetworkSpec::default() })))
+        }
         Kind::RemoveNetwork => ("AO", Request::delete(ObjectKind::Network, nothing())),
         Kind::Put => ("AOB", Request::put(declared(ObjectKind::Freeze).1)),
         Kind::Delete => ("AOB", Request::delete(ObjectKind::Freeze, NOTHING)),
@@ -293,7 +302,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         Kind::CanI => (READERS, Request::CanI { verb: Verb::Deploy, object: Some("shop".into()) }),
         Kind::CreateDeployToken => {
             let (spec, ttl, digest) = (Box::default(), Duration::from_secs(1), TokenDigest([1; 32]));
-            ("A", Request::put(Object::DeployToken { spec, ttl, digest }))
+            ("A", Request::put(of_other_team(Object::DeployToken { spec, ttl, digest })))
         }
         Kind::RemoveDeployToken => ("AT", Request::delete(ObjectKind::DeployToken, nothing())),
         Kind::ListDeployTokens => (READERS, Request::List(ObjectKind::DeployToken)),

@@ -73,8 +73,7 @@ fn begin(
     let mut change = StackChange::new(stack.as_deref().unwrap_or(&none), by, store.time());
     if let (StackAction::Rollback(options), Some(stack)) = (&request.action, &stack)
         && (options.once
-            && (is_rollback(stack.newest())
-                || later_releases(&store, stack).any(|(_, release)| release.returns_to.is_some())))
+            && (is_rollback(stack.newest()) || later_releases(&store, stack).any(undoes_own_release)))
     {
         return Ok(change);
     }
@@ -133,6 +132,13 @@ fn later_releases<'s>(store: &'s Store, stack: &Stack) -> impl Iterator<Item = (
             && !newest.progress.state.is_active()
             && Some(release.at) > newest.progress.ended
     })
+}
+
+/// Whether a release is the rollback of one that no deployment of the stack has made.
+fn undoes_own_release((service, release): (&Service, &Release)) -> bool {
+    let undone = service.releases.iter().rfind(|it| it.number < release.number);
+    release.returns_to.is_some()
+        && undone.is_some_and(|it| it.deployment.is_none() && it.returns_to.is_none())
 }
 
 /// Whether a deployment leads back to an earlier revision, or has led there.
