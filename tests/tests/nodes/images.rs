@@ -629,7 +629,7 @@ fn stack_that_waits_for_its_migration_keeps_its_image_and_a_new_password() {
         place.ok(&["node", "update", node, "--label-add", "migrate=yes"]);
         deploying.join().expect("no panic")
     });
-    assert!(said.code == 0 && said.err.contains("when this deployment began"), "{}", said.all());
+    assert_eq!(said.code, 0, "{}", said.all());
     let history = place.ok(&["service", "history", "app_web"]);
     assert!(history.contains("password 1 -> 2") && !history.contains("2 -> 1"), "{history}");
     assert!(place.ok(&["service", "inspect", "app_web"]).contains(&place.first));
