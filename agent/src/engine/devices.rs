@@ -54,6 +54,10 @@ impl Engine {
             ))
         })?;
         host.device_requests = Some(vec![asked("nvidia", numbers, Some(vec![vec!["gpu".to_owned()]]))]);
+        // NVIDIA's hook grants access behind systemd's back, and `systemctl daemon-reload` revokes it
+        // unless the engine knows the nodes too. Those for graphics are not part of this request.
+        let nodes = needs.device_nodes.into_iter().filter(|node| node.path.starts_with("/dev/nvidia"));
+        host.devices.get_or_insert_default().extend(nodes.map(mapping));
         Ok(())
     }
 }
@@ -101,5 +105,48 @@ fn mount(place: Place) -> Mount {
         source: Some(place.host_path),
         target: Some(place.container_path),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead as _, BufReader, Write as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+    use crate::{engine::Parts, host::cdi::Devices};
+
+    const GPUS: &str = "kind: nvidia.com/gpu
+containerEdits:
+  deviceNodes: [{ path: /dev/nvidiactl }]
+  hooks: [{ hookName: createContainer, path: /usr/bin/nvidia-cdi-hook }]
+devices:
+  - { name: a, containerEdits: { deviceNodes: [{ path: /dev/nvidia0 }, { path: /dev/dri/card1 }] } }
+  - { name: b, containerEdits: { deviceNodes: [{ path: /dev/nvidia1 }] } }
+";
+
+    #[tokio::test]
+    async fn engine_without_cdi_gets_the_device_nodes_beside_the_nvidia_request() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().map(Result::unwrap).find(String::is_empty);
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").unwrap();
+        });
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("nvidia.yaml"), GPUS).unwrap();
+        let devices = Devices::new(&[directory.path().to_owned()]);
+        let engine = Engine::of_node(&address, Parts { devices, ..Parts::default() });
+        let client = Docker::connect_with_http(&address, 60, bollard::API_DEFAULT_VERSION).unwrap();
+
+        let mut body = ContainerCreateBody::default();
+        engine.hand_over(&client, &["nvidia.com/gpu=a".into()], &mut body).await.unwrap();
+        let host = body.host_config.unwrap();
+        assert_eq!(host.device_requests.unwrap()[0].driver.as_deref(), Some("nvidia"));
+        let nodes = host.devices.unwrap_or_default().into_iter().filter_map(|node| node.path_in_container);
+        assert_eq!(nodes.collect::<Vec<_>>(), ["/dev/nvidiactl", "/dev/nvidia0"]);
     }
 }
