@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -155,7 +155,7 @@ impl Devices {
             let devices = specification.devices.into_iter().filter(|device| device.name != ALL);
             let known = kinds.entry(specification.kind).or_default();
             for device in devices {
-                // The later one counts. Two versions of a tool describe one GPU differently.
+                // The later directory counts. Two versions of a tool describe one GPU differently.
                 known.retain(|(name, _)| *name != device.name);
                 known.push((device.name, device.container_edits));
             }
@@ -196,16 +196,32 @@ impl Devices {
     }
 
     /// In the order in which later ones win, and what is wrong with the other files.
+    ///
+    /// As in the engines' CDI library, a device that one directory describes twice is dropped, whatever
+    /// the other directories say.
     fn specifications(&self) -> (Vec<Specification>, Vec<String>) {
         let (mut all, mut problems) = (Vec::new(), Vec::new());
+        let mut conflicts = BTreeSet::new();
         for directory in &*self.directories {
             let Ok(entries) = fs::read_dir(directory) else { continue };
             let mut paths: Vec<PathBuf> =
                 entries.filter_map(|entry| Some(entry.ok()?.path())).filter(is_specification).collect();
             paths.sort();
+            let mut described: BTreeMap<String, PathBuf> = BTreeMap::new();
             for path in paths.into_iter().take(MAX_FILES) {
                 match read(&path) {
-                    Ok(specification) => all.push(specification),
+                    Ok(specification) => {
+                        let mut first = None;
+                        for device in &specification.devices {
+                            let name = format!("{}={}", specification.kind, device.name);
+                            if let Some(other) = described.insert(name.clone(), path.clone()) {
+                                first.get_or_insert((name.clone(), other));
+                                conflicts.insert(name);
+                            }
+                        }
+                        problems.extend(first.map(|(name, other)| conflict(&name, &other, &path)));
+                        all.push(specification);
+                    }
                     Err(error) => {
                         let text = format!("CDI specification {} is not used: {error}", path.display());
                         // The parser goes on with the lines around the mistake.
@@ -214,13 +230,22 @@ impl Devices {
                 }
             }
         }
+        for Specification { kind, devices, .. } in &mut all {
+            devices.retain(|device| !conflicts.contains(&format!("{kind}={}", device.name)));
+        }
         (all, problems)
     }
 }
 
+fn conflict(device: &str, one: &Path, other: &Path) -> String {
+    let (one, other) = (one.display(), other.display());
+    format!("CDI devices that both {one} and {other} describe are not used, such as {device}: remove one")
+        .replace(char::is_control, " ")
+}
+
 #[expect(clippy::ptr_arg, reason = "the form that filters ask for")]
 fn is_specification(path: &PathBuf) -> bool {
-    path.extension().is_some_and(|extension| ["json", "yaml", "yml"].iter().any(|known| extension == *known))
+    path.extension().is_some_and(|extension| ["json", "yaml"].iter().any(|known| extension == *known))
 }
 
 fn read(path: &PathBuf) -> io::Result<Specification> {
@@ -313,7 +338,6 @@ devices:
         let (_directory, devices) = devices(&[
             ("nvidia.yaml", GPUS),
             ("k8s.yaml", &again),
-            ("a-former-version.yaml", &GPUS.replace("nvidia0 }", "nvidia0, permissions: rw }")),
             ("camera.json", camera),
             ("README", "no"),
         ]);
@@ -325,6 +349,39 @@ devices:
             "nvidia.com/gpu=GPU-8c1c",
         ];
         assert_eq!(devices.list(), (names.map(str::to_owned).into(), Vec::new()));
+    }
+
+    fn cameras(names: &[&str], node: &str) -> String {
+        let device = |name| {
+            format!("{{ name: {name}, containerEdits: {{ deviceNodes: [{{ path: {node}{name} }}] }} }}")
+        };
+        format!(
+            "kind: site.example/camera\ndevices: [{}]",
+            names.iter().map(device).collect::<Vec<_>>().join(", ")
+        )
+    }
+
+    #[test]
+    fn a_device_in_two_files_of_one_directory_is_dropped_and_reported() {
+        let (_directory, devices) = devices(&[
+            ("new.yaml", &cameras(&["a", "b"], "/dev/new")),
+            ("old.yaml", &cameras(&["a"], "/dev/old")),
+        ]);
+        let (names, problems) = devices.list();
+        assert_eq!(names, ["site.example/camera=b".to_owned()].into());
+        assert!(matches!(&problems[..], [one] if one.contains("new.yaml") && one.contains("old.yaml")));
+        assert!(devices.needs(&["site.example/camera=a".into()]).is_err());
+    }
+
+    #[test]
+    fn the_later_directory_wins_and_yml_files_are_not_read() {
+        let (first, _) = devices(&[("z.yaml", &cameras(&["a"], "/dev/old"))]);
+        let (second, _) =
+            devices(&[("a.yaml", &cameras(&["a"], "/dev/new")), ("b.yml", &cameras(&["b"], "/dev/new"))]);
+        let devices = Devices::new(&[first.path().to_owned(), second.path().to_owned()]);
+        let name = "site.example/camera=a".to_owned();
+        assert_eq!(devices.list(), ([name.clone()].into(), Vec::new()));
+        assert_eq!(devices.needs(&[name]).unwrap().device_nodes[0].path, "/dev/newa");
     }
 
     #[test]
