@@ -38,6 +38,13 @@ impl Challenge {
         }
         (!bearer.realm.is_empty()).then_some(Self::Bearer(bearer))
     }
+
+    pub(super) fn bearer(self) -> Option<Bearer> {
+        match self {
+            Self::Basic => None,
+            Self::Bearer(bearer) => Some(bearer),
+        }
+    }
 }
 
 impl Bearer {

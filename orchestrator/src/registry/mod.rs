@@ -30,7 +30,7 @@ use model::{
 use serde::Deserialize;
 
 use challenge::Challenge;
-use wire::{Wire, WireError};
+use wire::{Reply, Wire, WireError};
 
 /// A question as a whole. The core goes on without an answer earlier; this ends what it left.
 const LIMIT: Duration = Duration::from_secs(15);
@@ -117,14 +117,44 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// A request, repeated once with what the registry asks for.
+    /// A request, repeated once with what the registry asks for, and once with what a host asks for
+    /// that it redirects to.
     async fn request(&mut self, method: Method, path: &str) -> Result<Answer, Refusal> {
         let uri: Uri = format!("{}{path}", self.base).parse().map_err(|_| no_address(&self.base))?;
-        let answer = self.send(&method, &uri).await?;
-        if answer.status != StatusCode::UNAUTHORIZED || self.authorization.is_some() {
+        let Reply { answer, elsewhere } = self.send_with_login(&method, &uri).await?;
+        let Some(other) = elsewhere.filter(|_| answer.status == StatusCode::UNAUTHORIZED) else {
+            return Ok(answer);
+        };
+        let denied = || {
+            let other = wire::shown(&other);
+            Refusal::Denied(format!(
+                "it redirects to {other}, which asks for a login; logins go to no other host"
+            ))
+        };
+        let bearer =
+            values(&answer, "www-authenticate").filter_map(Challenge::parse).find_map(Challenge::bearer);
+        let Some(bearer) = bearer else { return Err(denied()) };
+        if path == GREETING && self.spec.login.is_none() {
             return Ok(answer);
         }
-        let Some(challenge) = values(&answer, "www-authenticate").find_map(Challenge::parse) else {
+        // Only the registry itself says where its login goes, so this token is an anonymous one.
+        let token = match self.token(&bearer.or_pull(self.repository.as_deref()), None).await {
+            Err(Refusal::Denied(_)) => return Err(denied()),
+            token => token?,
+        };
+        self.wire.authorize_at(other.clone(), format!("Bearer {token}"));
+        let answer = self.send(&method, &uri).await?.answer;
+        if answer.status == StatusCode::UNAUTHORIZED { Err(denied()) } else { Ok(answer) }
+    }
+
+    /// Sends, and answers a challenge of the registry itself.
+    async fn send_with_login(&mut self, method: &Method, uri: &Uri) -> Result<Reply, Refusal> {
+        let reply = self.send(method, uri).await?;
+        let is_challenged = reply.answer.status == StatusCode::UNAUTHORIZED && reply.elsewhere.is_none();
+        if !is_challenged || self.authorization.is_some() {
+            return Ok(reply);
+        }
+        let Some(challenge) = values(&reply.answer, "www-authenticate").find_map(Challenge::parse) else {
             return Err(Refusal::Denied("it refuses without saying how to log in (401)".into()));
         };
         let authorization = match challenge {
@@ -136,30 +166,30 @@ impl<'a> Session<'a> {
                 None => return Err(wants_login()),
             },
             // Quay gives strangers a token for a public image, but none for a greeting.
-            Challenge::Bearer(_) if path == GREETING && self.spec.login.is_none() => return Ok(answer),
+            Challenge::Bearer(_) if uri.path() == GREETING && self.spec.login.is_none() => return Ok(reply),
             Challenge::Bearer(bearer) => {
                 let bearer = bearer.or_pull(self.repository.as_deref());
-                format!("Bearer {}", self.token(&bearer).await?)
+                format!("Bearer {}", self.token(&bearer, self.spec.login.as_ref()).await?)
             }
         };
         self.authorization = Some(authorization);
-        self.send(&method, &uri).await
+        self.send(method, uri).await
     }
 
-    async fn send(&self, method: &Method, uri: &Uri) -> Result<Answer, Refusal> {
+    async fn send(&self, method: &Method, uri: &Uri) -> Result<Reply, Refusal> {
         let mut headers = vec![(header::ACCEPT, MANIFESTS.to_owned())];
         headers.extend(self.authorization.clone().map(|value| (header::AUTHORIZATION, value)));
         self.wire.exchange(method, uri, &headers, None).await.map_err(unreachable)
     }
 
     /// A token for what was asked, from where the registry sends us.
-    async fn token(&self, bearer: &challenge::Bearer) -> Result<String, Refusal> {
+    async fn token(&self, bearer: &challenge::Bearer, login: Option<&Login>) -> Result<String, Refusal> {
         let realm: Uri = bearer.realm.parse().map_err(|_| no_address(&bearer.realm))?;
         if realm.scheme_str() != Some("https") && !self.spec.plain_http {
             let why = format!("it sends logins to {}, which is not encrypted", bearer.realm);
             return Err(Refusal::Denied(why));
         }
-        let answer = match &self.spec.login {
+        let reply = match login {
             Some(Login::Token(token)) => {
                 let form = bearer.form(token.reveal());
                 let kind = (header::CONTENT_TYPE, "application/x-www-form-urlencoded".to_owned());
@@ -176,7 +206,7 @@ impl<'a> Session<'a> {
                 self.wire.exchange(&Method::GET, &uri, &authorization, None).await
             }
         };
-        let answer = answer.map_err(unreachable)?;
+        let answer = reply.map_err(unreachable)?.answer;
         match answer.status {
             StatusCode::OK => {}
             // It says nothing about any image.

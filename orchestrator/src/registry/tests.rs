@@ -186,11 +186,50 @@ fn login_goes_to_no_other_host_and_nothing_goes_round_for_ever() {
     let (store, _second) = serve(move |_, _| http("401 Unauthorized", &realm, ""));
     let (host, _third) = serve(move |_, _| http("307 Moved", &format!("Location: http://{store}/m\r\n"), ""));
     assert!(ask(&host, password(), RegistryRequest::LogIn).is_err());
-    assert!(asked.try_recv().is_err(), "only the registry names who is asked for tokens");
+    let asked = asked.recv().unwrap();
+    assert!(asked.iter().all(|line| !line.starts_with("authorization")), "{asked:?}");
     let (round, _seen) = serve(|_, _| http("302 Found", "Location: /again\r\n", ""));
     assert!(matches!(ask(&round, None, RegistryRequest::LogIn), Err(RegistryRefusal::Unreachable(_))));
     let (away, _seen) = serve(|_, _| http("302 Found", "Location: ftp://x/\r\n", ""));
     assert!(matches!(ask(&away, None, RegistryRequest::LogIn), Err(RegistryRefusal::Unreachable(_))));
+}
+
+#[test]
+fn registry_that_redirects_to_one_with_tokens_is_followed_without_its_login() {
+    let (other, _other) = serve(|own, request| {
+        let sent: Vec<&String> = request.iter().filter(|line| line.starts_with("authorization")).collect();
+        assert!(sent.iter().all(|line| *line == "authorization: Bearer guest"), "{request:?}");
+        assert_eq!(request.last().unwrap(), "", "no identity token");
+        if request[0].starts_with("GET /token?") {
+            http("200 OK", "", r#"{"token": "guest"}"#)
+        } else if sent.is_empty() {
+            with_token(own, request)
+        } else {
+            http("200 OK", &format!("Docker-Content-Digest: {}\r\n", digest("c")), "")
+        }
+    });
+    let moved = http("307 Moved", &format!("Location: http://{other}/v2/mx/web/manifests/prod\r\n"), "");
+    let always = moved.clone();
+    let (open, _open) = serve(move |_, _| always.clone());
+    let (closed, _closed) = serve(move |own, request| {
+        assert!(!request.iter().any(|line| line.contains("guest")), "{request:?}");
+        let is_known = request.iter().any(|line| line == "authorization: Bearer t0ken");
+        if is_known { moved.clone() } else { with_token(own, request) }
+    });
+    let token = || Some(Login::Token(Secret::new("refresh")));
+    for (host, login) in
+        [(&open, None), (&open, password()), (&open, token()), (&closed, password()), (&closed, token())]
+    {
+        assert_eq!(ask(host, login, wish()), Ok(RegistryResponse::Digest(digest("c"))));
+    }
+    assert_eq!(ask(&open, None, RegistryRequest::LogIn), Ok(RegistryResponse::Accepted));
+
+    // This one would accept the login.
+    let (private, _private) = serve(with_token);
+    let moved = http("307 Moved", &format!("Location: http://{private}/v2/mx/web/manifests/prod\r\n"), "");
+    let (host, _host) = serve(move |_, _| moved.clone());
+    let Err(RegistryRefusal::Denied(why)) = ask(&host, password(), wish()) else { panic!("denied") };
+    assert!(why.contains("redirects to http://127.0.0.1"), "{why}");
 }
 
 #[test]

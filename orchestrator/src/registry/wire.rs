@@ -3,7 +3,7 @@
 
 use http::{
     HeaderName, HeaderValue, Method, Uri,
-    header::{AUTHORIZATION, LOCATION, WWW_AUTHENTICATE},
+    header::{AUTHORIZATION, LOCATION},
 };
 use https::{Answer, Client, Error};
 
@@ -35,38 +35,57 @@ impl From<Error> for WireError {
 pub(super) struct Wire {
     client: Client,
     plain: bool,
+    /// Another host that the registry redirects to, and the `Authorization` that only this host gets.
+    guest: Option<(Uri, String)>,
+}
+
+/// An answer, and who gave it.
+pub(super) struct Reply {
+    pub(super) answer: Answer,
+    /// The address on another host that a redirect led to; `None`: the first host answered.
+    pub(super) elsewhere: Option<Uri>,
 }
 
 impl Wire {
     /// `plain`: the registry was declared so; otherwise nothing is ever sent unencrypted.
     pub(super) fn new(authority: Option<&str>, plain: bool) -> Result<Self, WireError> {
-        Ok(Self { client: https::client(authority, crate::USER_AGENT)?, plain })
+        Ok(Self { client: https::client(authority, crate::USER_AGENT)?, plain, guest: None })
     }
 
-    /// Asks, and follows where it is sent. What authorizes goes to the first address only; a body,
-    /// which may hold a login, is never sent on.
+    /// From now on, redirects to the host of this address carry `authorization`.
+    pub(super) fn authorize_at(&mut self, address: Uri, authorization: String) {
+        self.guest = Some((address, authorization));
+    }
+
+    /// Asks, and follows where it is sent. An `Authorization` among `headers` goes to the first host
+    /// only; a body, which may hold a login, is never sent on.
     pub(super) async fn exchange(
         &self,
         method: &Method,
         uri: &Uri,
         headers: &[(HeaderName, String)],
         body: Option<String>,
-    ) -> Result<Answer, WireError> {
+    ) -> Result<Reply, WireError> {
         let mut at = uri.clone();
         for _ in 0..=MAX_REDIRECTS {
+            let is_elsewhere = at.authority() != uri.authority();
             let mut request = self.client.request(method.clone(), at.to_string());
             for (name, value) in headers {
-                if *name != AUTHORIZATION || at.authority() == uri.authority() {
+                if *name != AUTHORIZATION || !is_elsewhere {
                     request = request.header(name, value);
                 }
             }
-            let mut answer = https::ask(request.body(body.clone().unwrap_or_default()), MAX_BODY).await?;
-            if at.authority() != uri.authority() {
-                // Only the registry itself says where its login goes.
-                answer.headers.remove(WWW_AUTHENTICATE);
+            if let Some((host, authorization)) = &self.guest
+                && is_elsewhere
+                && host.authority() == at.authority()
+            {
+                request = request.header(AUTHORIZATION, authorization);
             }
+            let answer = https::ask(request.body(body.clone().unwrap_or_default()), MAX_BODY).await?;
             let moved = answer.status.is_redirection().then(|| answer.headers.get(LOCATION)).flatten();
-            let Some(location) = moved else { return Ok(answer) };
+            let Some(location) = moved else {
+                return Ok(Reply { answer, elsewhere: is_elsewhere.then_some(at) });
+            };
             at = next(&at, location, self.plain)?;
             if body.is_some() {
                 return Err(WireError::LoginSentOn(shown(&at)));
@@ -95,6 +114,6 @@ fn next(from: &Uri, location: &HeaderValue, plain: bool) -> Result<Uri, WireErro
 }
 
 /// An address without what may be secret in it: a name, a path, a query.
-fn shown(address: &Uri) -> String {
+pub(super) fn shown(address: &Uri) -> String {
     format!("{}://{}", address.scheme_str().unwrap_or_default(), address.host().unwrap_or_default())
 }
