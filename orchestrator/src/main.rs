@@ -39,6 +39,8 @@ mod rest;
 mod router;
 mod server;
 mod shared;
+#[cfg(test)]
+mod stand_in;
 mod storage;
 mod streams;
 mod ui;

@@ -43,11 +43,9 @@ async fn fetch(url: &str, authority: Option<&str>) -> Result<KeySet, String> {
         return Err(format!("{own} is of issuer {found:?}, not of {url:?}"));
     }
     let keys: Uri = discovery.jwks_uri.parse().map_err(|_| no_address(&discovery.jwks_uri))?;
-    // Else whoever can write that one document could send us anywhere.
-    if keys.scheme_str() != Some("https") || keys.authority() != own.authority() {
-        return Err(format!(
-            "its keys are said to lie at {keys}, which is not on the issuer's own host over https"
-        ));
+    // Any host may have them (Discovery, section 3): the issuer's own has vouched for the address.
+    if keys.scheme_str() != Some("https") {
+        return Err(format!("its keys are said to lie at {keys}, which is not over https"));
     }
     KeySet::parse(&read(&client, &keys, MAX_KEY_SET).await?).map_err(|error| error.to_string())
 }
@@ -64,4 +62,27 @@ async fn read(client: &Client, uri: &Uri, most: usize) -> Result<bytes::Bytes, S
 fn no_address(text: &str) -> String {
     let text: String = text.chars().take(128).collect();
     format!("{text:?} is no address")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::stand_in::{self, serve};
+
+    #[tokio::test]
+    async fn keys_may_be_on_another_host_over_trusted_https() {
+        let set = json!({ "keys": [{ "kty": "RSA", "kid": "one", "n": "z".repeat(344), "e": "AQAB" }] });
+        let (other, of_other) = serve(move |_, _, _| stand_in::json(200, "", &set)).await;
+        let naming = |at: String| {
+            serve(move |own, _, _| stand_in::json(200, "", &json!({ "issuer": own, "jwks_uri": at })))
+        };
+        let (issuer, of_issuer) = naming(other.clone()).await;
+        assert!(keys(&issuer, Some(&format!("{of_issuer}{of_other}"))).await.expect("keys").has("one"));
+        assert!(keys(&issuer, Some(&of_issuer)).await.is_err(), "nobody vouches for the other host");
+        let (issuer, of_issuer) = naming(other.replace("https", "http")).await;
+        let refused = keys(&issuer, Some(&of_issuer)).await.expect_err("not encrypted");
+        assert!(refused.contains("not over https"), "{refused}");
+    }
 }

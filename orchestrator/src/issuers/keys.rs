@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{KeySet, fetch};
+use super::{IdToken, KeySet, fetch};
 
 /// So long keys are relied on: a key that an issuer withdrew verifies nothing after it.
 const KEPT: Duration = Duration::from_secs(15 * 60);
@@ -54,12 +54,12 @@ enum Choice {
 }
 
 impl Keys {
-    /// An issuer's keys, fetched anew when they are old, or lack this one and were not asked for just
+    /// An issuer's keys, fetched anew when they are old, or lack this token's and were not asked for just
     /// now.
     ///
     /// # Errors
     /// Why there are none: try again later.
-    pub async fn of(&self, url: &str, authority: Option<&str>, key: &str) -> Result<KeySet, String> {
+    pub async fn of(&self, url: &str, authority: Option<&str>, token: &IdToken) -> Result<KeySet, String> {
         let known = {
             let mut all = locked(&self.0);
             if all.len() >= MAX_ISSUERS {
@@ -67,7 +67,7 @@ impl Keys {
             }
             all.entry((url.to_owned(), authority.map(str::to_owned))).or_default().clone()
         };
-        match locked(&known.kept).choose(key, Instant::now()) {
+        match locked(&known.kept).choose(|keys| token.has_key_in(keys), Instant::now()) {
             Choice::Use(keys) => return Ok(keys),
             Choice::Failed(why) => return Err(why),
             Choice::Fetch if Arc::strong_count(&known) > MAX_WAITING => {
@@ -77,7 +77,7 @@ impl Keys {
         }
         let _turn = known.turn.lock().await;
         // Whoever had the turn before may have fetched them.
-        match locked(&known.kept).choose(key, Instant::now()) {
+        match locked(&known.kept).choose(|keys| token.has_key_in(keys), Instant::now()) {
             Choice::Use(keys) => return Ok(keys),
             Choice::Failed(why) => return Err(why),
             Choice::Fetch => {}
@@ -89,10 +89,10 @@ impl Keys {
 }
 
 impl Kept {
-    fn choose(&self, key: &str, now: Instant) -> Choice {
+    fn choose(&self, has_key: impl Fn(&KeySet) -> bool, now: Instant) -> Choice {
         let kept = self.keys.as_ref().filter(|(_, since)| now.duration_since(*since) < KEPT);
         match (kept, &self.tried) {
-            (Some((keys, _)), _) if keys.has(key) => Choice::Use(keys.clone()),
+            (Some((keys, _)), _) if has_key(keys) => Choice::Use(keys.clone()),
             (_, Some((since, Some(why)))) if now.duration_since(*since) < FAILURE_PAUSE => {
                 Choice::Failed(why.clone())
             }
@@ -131,7 +131,7 @@ mod tests {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
         let mut kept = Kept::default();
-        let ask = |kept: &Kept, key, seconds| match kept.choose(key, at(seconds)) {
+        let ask = |kept: &Kept, key: &str, seconds| match kept.choose(|keys| keys.has(key), at(seconds)) {
             Choice::Use(_) => "known",
             Choice::Fetch => "fetch",
             Choice::Failed(_) => "failed",

@@ -52,8 +52,8 @@ pub async fn judge(
     })?;
     let spec = &issuer.spec;
     // The fetch goes on for the caller's next try.
-    let (keys, of, key) = (keys.clone(), spec.clone(), token.key_id().to_owned());
-    let fetch = tokio::spawn(async move { keys.of(&of.url, of.authority.as_deref(), &key).await });
+    let (keys, of, shown) = (keys.clone(), spec.clone(), token.clone());
+    let fetch = tokio::spawn(async move { keys.of(&of.url, of.authority.as_deref(), &shown).await });
     let fetched = tokio::time::timeout(PATIENCE, fetch).await.ok().and_then(Result::ok);
     let keys = fetched.unwrap_or_else(|| Err("it has not answered yet".into())).map_err(|why| {
         let message = message!(IssuerUnreachable { name: spec.name, detail: why });

@@ -24,7 +24,7 @@ const MAX_TOKEN: usize = 32 << 10;
 pub(super) async fn judge(keys: &Keys, issuer: &Oidc, token: &Password, csr: &str) -> LoginAnswer {
     let wrong = |refusal: Refusal| LoginRefusal::Wrong(refusal.to_string());
     let parsed = IdToken::parse_within(token.reveal(), MAX_TOKEN).map_err(wrong)?;
-    let keys = keys.of(&issuer.url, issuer.authority.as_deref(), parsed.key_id()).await;
+    let keys = keys.of(&issuer.url, issuer.authority.as_deref(), &parsed).await;
     let keys = keys.map_err(LoginRefusal::Unreachable)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let expected = Expected { issuer: &issuer.url, audience: &issuer.client, max_age: MAX_AGE };

@@ -16,7 +16,8 @@ const MAX_ID: usize = 1024;
 pub struct Expected<'a> {
     /// Who issued it, to the letter.
     pub issuer: &'a str,
-    /// Whom it is for: nobody else beside it, who could present it to us.
+    /// Whom it is for. Further audiences could present it to us, so they are accepted only in a token
+    /// that was issued to this one (`azp`).
     pub audience: &'a str,
     /// How long after its issue it is accepted, whatever it says itself: so long the caller has to
     /// remember those that were used.
@@ -51,7 +52,7 @@ impl Claims {
         if issuer != expected.issuer {
             return Err(Refusal::Issuer { found: shown(&issuer), expected: expected.issuer.to_owned() });
         }
-        is_for(claims.remove("aud").as_ref(), expected.audience)?;
+        is_for(claims.remove("aud").as_ref(), claims.get("azp"), expected.audience)?;
         let issued = time(&mut claims, "iat")?.ok_or(Refusal::Claim("iat"))?;
         let expires = time(&mut claims, "exp")?.ok_or(Refusal::Claim("exp"))?;
         let begins = time(&mut claims, "nbf")?.unwrap_or(issued).max(issued);
@@ -76,7 +77,7 @@ impl Claims {
     }
 }
 
-fn is_for(audience: Option<&Value>, expected: &str) -> Result<(), Refusal> {
+fn is_for(audience: Option<&Value>, party: Option<&Value>, expected: &str) -> Result<(), Refusal> {
     let names = match audience {
         Some(Value::String(name)) => vec![name.as_str()],
         Some(Value::Array(names)) => {
@@ -85,7 +86,7 @@ fn is_for(audience: Option<&Value>, expected: &str) -> Result<(), Refusal> {
         }
         _ => return Err(Refusal::Claim("aud")),
     };
-    if names == [expected] {
+    if names == [expected] || (names.contains(&expected) && party.and_then(Value::as_str) == Some(expected)) {
         return Ok(());
     }
     Err(Refusal::Audience { found: shown(&names.join(", ")), expected: expected.to_owned() })

@@ -63,7 +63,12 @@ impl KeySet {
             return Err(KeySetError::TooMany(listed.len()));
         }
         let mut keys: BTreeMap<String, Vec<(Algorithm, DecodingKey)>> = BTreeMap::new();
-        for (name, (algorithm, key)) in listed.into_iter().filter_map(usable) {
+        let mut listed: Vec<_> = listed.into_iter().filter_map(usable).collect();
+        // Only a single key may go without a name (OpenID Connect Core, 10.1).
+        if listed.len() > 1 {
+            listed.retain(|(name, _)| !name.is_empty());
+        }
+        for (name, (algorithm, key)) in listed {
             let named = keys.entry(name.clone()).or_default();
             if named.iter().any(|(other, _)| *other == algorithm) {
                 return Err(KeySetError::Twice(name));
@@ -81,7 +86,7 @@ impl KeySet {
 
 fn usable(key: Value) -> Option<(String, (Algorithm, DecodingKey))> {
     let key: Jwk = serde_json::from_value(key).ok()?;
-    let name = key.common.key_id.clone().filter(|name| !name.is_empty())?;
+    let name = key.common.key_id.clone().unwrap_or_default();
     // An issuer has to say what a key is for only if it also publishes keys for encryption (OpenID
     // Connect Discovery, 3).
     let signs = match (&key.common.public_key_use, &key.common.key_operations) {
@@ -112,9 +117,10 @@ fn usable(key: Value) -> Option<(String, (Algorithm, DecodingKey))> {
 
 /// A token that is well formed. What it claims may still be anybody's invention: only
 /// [`verify`](Self::verify) hands it out.
+#[derive(Clone)]
 pub struct IdToken {
     text: String,
-    key: String,
+    key: Option<String>,
     algorithm: String,
     issuer: String,
 }
@@ -166,7 +172,7 @@ impl IdToken {
         if header.crit.is_some() {
             return Err(Refusal::Critical);
         }
-        let key = header.kid.filter(|key| !key.is_empty()).ok_or(Refusal::NoKey)?;
+        let key = header.kid.filter(|key| !key.is_empty());
         let Unverified { iss } = insecure_decode_claims(text).map_err(|_| malformed())?;
         let issuer = iss.as_str().unwrap_or_default().to_owned();
         Ok(Self { text: text.to_owned(), key, algorithm: header.alg, issuer })
@@ -177,9 +183,9 @@ impl IdToken {
         &self.issuer
     }
 
-    /// The name of the key that it says it is signed with.
-    pub fn key_id(&self) -> &str {
-        &self.key
+    /// Whether a set has its key. Without a name, only the signature tells that the issuer changed it.
+    pub fn has_key_in(&self, keys: &KeySet) -> bool {
+        self.key.as_ref().map_or_else(|| self.signed(keys).is_ok(), |name| keys.has(name))
     }
 
     /// Verifies it at a time, in seconds since 1970, and hands out what it claims.
@@ -187,12 +193,19 @@ impl IdToken {
     /// # Errors
     /// [`Refusal::UnknownKey`]: a newer key set may have it. Any other: it is not to be accepted.
     pub fn verify(&self, keys: &KeySet, expected: &Expected<'_>, now: u64) -> Result<Claims, Refusal> {
-        let KeySet(keys) = keys;
-        let named = keys.get(&self.key).ok_or_else(|| Refusal::UnknownKey(shown(&self.key)))?;
+        Claims::of(self.signed(keys)?, expected, now)
+    }
+
+    /// Its claims, if a key of the set has signed them.
+    fn signed(&self, KeySet(keys): &KeySet) -> Result<Map<String, Value>, Refusal> {
+        let named = match &self.key {
+            Some(name) => keys.get(name).ok_or_else(|| Refusal::UnknownKey(shown(name)))?,
+            None => keys.values().next().filter(|_| keys.len() == 1).ok_or(Refusal::NoKey)?,
+        };
         let wanted = Algorithm::from_str(&self.algorithm).ok();
         let listed = named.iter().find(|(algorithm, _)| Some(*algorithm) == wanted);
         let (algorithm, key) = listed.ok_or_else(|| Refusal::Algorithm(self.algorithm.clone()))?;
-        // Claims are looked at below: by the cluster's time, and with words that name both sides.
+        // Claims are looked at later: by the cluster's time, and with words that name both sides.
         let mut signature_only = Validation::new(*algorithm);
         signature_only.required_spec_claims.clear();
         (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
@@ -202,7 +215,7 @@ impl IdToken {
             ErrorKind::InvalidSignature => Refusal::Signature,
             _ => malformed(),
         })?;
-        Claims::of(verified.claims, expected, now)
+        Ok(verified.claims)
     }
 }
 

@@ -29,8 +29,8 @@ pub enum Refusal {
     /// A header that says that readers have to know more than we do.
     #[error("the ID token has a critical extension (crit), and none is known")]
     Critical,
-    /// No `kid`.
-    #[error("the ID token does not name the key that it is signed with (kid)")]
+    /// No `kid`, where the issuer has several keys.
+    #[error("the ID token does not name the key that it is signed with (kid), and the issuer has several")]
     NoKey,
     /// A `kid` that the issuer does not publish.
     #[error(
@@ -51,8 +51,10 @@ pub enum Refusal {
         /// Wanted.
         expected: String,
     },
-    /// For somebody else, or not only for us.
-    #[error("the ID token is for the audience {found:?}; it has to be for {expected:?} alone")]
+    /// For somebody else, or for several and not issued to us.
+    #[error(
+        "the ID token is for the audience {found:?}; it has to be for {expected:?} alone, or also name that in azp"
+    )]
     Audience {
         /// In the token.
         found: String,
@@ -106,8 +108,8 @@ pub enum KeySetError {
     Twice(String),
     /// Nothing that a signature can be verified with.
     #[error(
-        "the issuer's key set has no key to verify with: one is needed for signatures, with a kid, of \
-         kty RSA with 2048 bits or more, EC on P-256 or P-384, or OKP on Ed25519"
+        "the issuer's key set has no key to verify with: one is needed for signatures, with a kid unless it is the only \
+         one, of kty RSA with 2048 bits or more, EC on P-256 or P-384, or OKP on Ed25519"
     )]
     NoneUsable,
 }

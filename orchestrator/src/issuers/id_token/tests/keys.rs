@@ -26,8 +26,6 @@ fn only_keys_for_signatures_of_enough_bits_are_taken() {
         with("kty", json!("EC")),
         with("use", json!("enc")),
         with("alg", json!("HS256")),
-        with("kid", json!("")),
-        with("kid", Value::Null),
         with("n", json!(SHORT)),
         with("n", json!("")),
         with("n", json!("not base64url!")),
@@ -37,6 +35,10 @@ fn only_keys_for_signatures_of_enough_bits_are_taken() {
     for key in passed_over {
         assert_eq!(names(&[one.clone(), key.clone()]), Ok(vec!["one".into()]), "{key}");
         assert_eq!(names(&[key]), Err(KeySetError::NoneUsable));
+    }
+    for unnamed in [with("kid", json!("")), with("kid", Value::Null)] {
+        assert_eq!(names(&[one.clone(), unnamed.clone()]), Ok(vec!["one".into()]));
+        assert_eq!(names(&[unnamed.clone(), unnamed]), Err(KeySetError::NoneUsable));
     }
     let mut plain = one;
     plain.as_object_mut().expect("an object").remove("alg");

@@ -167,6 +167,35 @@ fn issuer_and_audience_are_exact() {
 }
 
 #[test]
+fn further_audiences_are_accepted_in_a_token_that_was_issued_to_us() {
+    let of = |audiences: Value, party: Value| {
+        signed(&header(), &with(with(claims(), "aud", audiences), "azp", party))
+    };
+    assert!(of(json!(["project", AUDIENCE]), json!(AUDIENCE)).is_ok());
+    for (audiences, party) in [
+        (json!(["project", AUDIENCE]), json!("project")),
+        (json!(["project", AUDIENCE]), json!([AUDIENCE])),
+        (json!(["project", "other"]), json!(AUDIENCE)),
+    ] {
+        assert!(matches!(of(audiences, party), Err(Refusal::Audience { .. })));
+    }
+}
+
+#[test]
+fn key_needs_no_name_if_it_is_the_only_one() {
+    let token = IdToken::parse(&Key::new(ONE).sign(&without(header(), "kid"), &claims())).expect("a token");
+    let check = |listed: &[Value]| {
+        let keys = KeySet::parse(&set(listed)).expect("a key set");
+        (token.verify(&keys, &EXPECTED, NOW).err(), token.has_key_in(&keys))
+    };
+    let (one, two) = (Key::new(ONE).jwk("one"), Key::new(TWO).jwk("two"));
+    assert_eq!(check(std::slice::from_ref(&one)), (None, true));
+    assert_eq!(check(&[without(one.clone(), "kid")]), (None, true));
+    assert_eq!(check(&[without(two.clone(), "kid")]), (Some(Refusal::Signature), false), "fetched anew");
+    assert_eq!(check(&[one, two]), (Some(Refusal::NoKey), false));
+}
+
+#[test]
 fn times_are_kept_within_a_minute_and_the_difference_is_said() {
     let at = |name: &str, time: i64| {
         let time = NOW.checked_add_signed(time).expect("a time");
@@ -221,6 +250,5 @@ fn what_is_no_id_token_is_refused() {
     let refused = signed(&with(header(), "typ", json!("at+jwt")), &claims());
     assert_eq!(refused, Err(Refusal::Kind("at+jwt".into())));
     assert_eq!(signed(&with(header(), "crit", json!(["b64"])), &claims()), Err(Refusal::Critical));
-    assert_eq!(signed(&without(header(), "kid"), &claims()), Err(Refusal::NoKey));
     assert!(signed(&without(header(), "typ"), &claims()).is_ok());
 }
