@@ -66,6 +66,7 @@ pub fn binding(binding: &Binding, now: ClusterTime) -> String {
         format!("project:      {}, its job of {job_project}", spec.project_id),
         format!("ref:          protected {} {}", spec.ref_type, spec.ref_name),
         format!("environment:  {}", spec.environment.as_deref().unwrap_or("any")),
+        format!("pipelines:    {} child pipelines", if spec.child_pipelines { "also" } else { "no" }),
         format!("made:         {} by {}", age::date(binding.created), binding.by),
         format!("last use:     {used}"),
     ]

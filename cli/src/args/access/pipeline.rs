@@ -96,6 +96,9 @@ pub struct BindingCreate {
     /// The environment that the job has to name
     #[arg(long, value_name = "NAME")]
     pub environment: Option<String>,
+    /// Also admit jobs of child pipelines, even of a merge request from this branch to another protected one
+    #[arg(long)]
+    pub child_pipelines: bool,
     /// What a job may do: deploy, rollback, status, logs; who may deploy or roll back may see the status
     #[arg(long, value_name = "VERBS", value_delimiter = ',', default_value = "deploy,rollback,status,logs", value_parser = super::deploy_token::verb)]
     pub allow: Vec<DeployVerb>,

@@ -99,6 +99,7 @@ async fn create(session: &Session, client: &Client, flags: BindingCreate) -> Res
         ref_name: flags.ref_name,
         ref_type: flags.ref_type.into(),
         environment: flags.environment,
+        child_pipelines: flags.child_pipelines,
     };
     client.change(Request::put(Object::DeployBinding(Box::new(spec.clone())))).await?;
     session.print(&spec, || spec.name.clone());

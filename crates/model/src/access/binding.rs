@@ -77,6 +77,9 @@ pub struct BindingSpec {
     pub ref_type: RefType,
     /// The environment that the job names; `None`: any or none.
     pub environment: Option<String>,
+    /// Also admits jobs of child pipelines. Their tokens do not say whether the parent runs for a merge request.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub child_pipelines: bool,
 }
 
 impl Declaration for BindingSpec {
@@ -255,6 +258,13 @@ impl BindingSpec {
                 format!("the pipeline runs for {}; one of a merge request never deploys", said(source)),
             ),
             (
+                source != "parent_pipeline" || self.child_pipelines,
+                "pipeline_source",
+                "the job is in a child pipeline, which a merge request may have started: deploy from the \
+                 parent, or create the binding with --child-pipelines"
+                    .to_owned(),
+            ),
+            (
                 job.ref_type == self.ref_type.to_string(),
                 "ref_type",
                 format!("the job runs for a {ref_type}, and has to for a {}", self.ref_type),
@@ -427,6 +437,16 @@ mod tests {
         check("ref_protected", |job| job.ref_protected = String::new());
         check("environment", |job| job.environment = Some("review/1".into()));
         check("environment", |job| job.environment = None);
+    }
+
+    #[test]
+    fn child_pipeline_needs_a_binding_that_allows_it() {
+        let from = |source: &str| JobClaims { pipeline_source: source.into(), ..job() };
+        let refused = spec().admits(&from("parent_pipeline"));
+        assert_eq!(refused.map_err(|unkept| unkept.rule), Err("pipeline_source"));
+        let allowing = BindingSpec { child_pipelines: true, ..spec() };
+        assert_eq!(allowing.admits(&from("parent_pipeline")), Ok(()));
+        assert!(allowing.admits(&from("merge_request_event")).is_err());
     }
 
     #[test]
