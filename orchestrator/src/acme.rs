@@ -1,6 +1,8 @@
 //! Orders certificates from an authority by ACME (RFC 8555), with the challenge HTTP-01: the authority looks at port 80 of each host for
 //! what the nodes answer there in the meantime.
 
+pub mod renewal;
+
 use std::{
     collections::{BTreeSet, HashMap},
     pin::Pin,
@@ -17,7 +19,7 @@ use manager_core::Event;
 use model::{
     cluster::sealed::Clear,
     time::ClusterTime,
-    traffic::acme::{Challenge, Issued, Order, Ordered, Refused},
+    traffic::acme::{AcmeSpec, Challenge, Issued, Order, Ordered, Refused},
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
@@ -102,17 +104,20 @@ async fn place(order: &Order, asking: Asking) -> Ordered {
 async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Result<Issued, Error> {
     let hosts: Vec<Identifier> = order.hosts.iter().cloned().map(Identifier::Dns).collect();
     let wanted = NewOrder::new(&hosts);
-    let mut placed = match known(order, fresh, client(order)?).await? {
-        Some(account) => match account.new_order(&wanted).await {
+    let client = client(&order.authority).await?;
+    check_address(&order.authority.directory)?;
+    let http = || Box::new(Http(client.clone()));
+    let mut placed = match known(order, fresh, http()).await? {
+        Some(account) => match renew(&account, &hosts, order.replaces.as_ref()).await {
             // It has forgotten everything, as one that was set up anew; or it has revoked the account.
             Err(Error::Api(problem))
                 if is(&problem, "accountDoesNotExist") || is(&problem, "unauthorized") =>
             {
-                open(order, fresh).await?.new_order(&wanted).await?
+                open(order, fresh, http()).await?.new_order(&wanted).await?
             }
             placed => placed?,
         },
-        None => open(order, fresh).await?.new_order(&wanted).await?,
+        None => open(order, fresh, http()).await?.new_order(&wanted).await?,
     };
     // The rest may take minutes. A next leader could not open another account where the authority
     // takes a binding only once.
@@ -152,6 +157,23 @@ async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Resu
     let life = Duration::from_micros(validity.not_after.0.saturating_sub(validity.not_before.0));
     let value = Clear::new(format!("{}\n{key}", chain.trim_end()));
     Ok(Issued { value, life, ends: ClusterTime(validity.not_after.0) })
+}
+
+/// Places an order that names the certificate it replaces, which may exempt it from rate limits.
+async fn renew(
+    account: &Account,
+    hosts: &[Identifier],
+    old: Option<&Clear>,
+) -> Result<instant_acme::Order, Error> {
+    if let Some(id) = old.and_then(renewal::id_of) {
+        match account.new_order(&NewOrder::new(hosts).replaces(id)).await {
+            Ok(placed) => return Ok(placed),
+            Err(Error::Api(problem)) if is(&problem, "rateLimited") => return Err(Error::Api(problem)),
+            // The authority lacks the extension, did not issue it to this account, or counts it as replaced.
+            Err(error) => tracing::debug!(%error, "ordering without naming the previous certificate"),
+        }
+    }
+    account.new_order(&NewOrder::new(hosts)).await
 }
 
 /// A new private key (PEM), and the request for its certificate (DER).
@@ -209,7 +231,7 @@ fn is_account_at(account: &serde_json::Value, directory: &str, key_id: Option<&s
     account["directory"] == directory && !is_other
 }
 
-async fn open(order: &Order, fresh: &mut Option<Clear>) -> Result<Account, Error> {
+async fn open(order: &Order, fresh: &mut Option<Clear>, http: Box<dyn HttpClient>) -> Result<Account, Error> {
     let authority = &order.authority;
     let binding = match (&authority.key_id, &order.key) {
         (Some(id), Some(key)) => {
@@ -225,7 +247,7 @@ async fn open(order: &Order, fresh: &mut Option<Clear>) -> Result<Account, Error
     let contact: Vec<&str> = email.as_deref().into_iter().collect();
     let account =
         NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-    let builder = Account::builder_with_http(client(order)?);
+    let builder = Account::builder_with_http(http);
     let (account, credentials) =
         builder.create(&account, authority.directory.clone(), binding.as_ref()).await?;
     let mut kept = serde_json::to_value(&credentials)?;
@@ -264,10 +286,18 @@ fn words(problem: &Problem) -> String {
 /// The library's questions by our own client, which has the project's one TLS.
 struct Http(https::Client);
 
-fn client(order: &Order) -> Result<Box<dyn HttpClient>, Error> {
+/// Building one reads the machine's certificates, which must not hold up the threads that carry heartbeats.
+async fn client(authority: &AcmeSpec) -> Result<https::Client, Error> {
     let agent = concat!("orch-manager/", env!("CARGO_PKG_VERSION"));
-    let client = https::client(order.authority.authority.as_deref(), agent);
-    Ok(Box::new(Http(client.map_err(|error| Error::Other(error.into()))?)))
+    let trusted = authority.authority.clone();
+    let built = tokio::task::spawn_blocking(move || https::client(trusted.as_deref(), agent));
+    built.await.map_err(|error| Error::Other(error.into()))?.map_err(|error| Error::Other(error.into()))
+}
+
+/// The library panics on a directory or `newNonce` that is no URI, and a panic ends the manager.
+fn check_address(address: &str) -> Result<(), Error> {
+    let wrong = |_| Error::Other("an address of its directory is malformed".into());
+    address.parse::<http::Uri>().map(drop).map_err(wrong)
 }
 
 impl HttpClient for Http {
@@ -282,6 +312,11 @@ impl HttpClient for Http {
             let request = client.request(head.method, head.uri.to_string()).headers(head.headers).body(body);
             let answer = https::ask(request.timeout(ANSWER), MAX_ANSWER).await;
             let answer = answer.map_err(|error| Error::Other(error.into()))?;
+            if let Ok(directory) = serde_json::from_slice::<serde_json::Value>(&answer.body)
+                && let Some(address) = directory["newNonce"].as_str()
+            {
+                check_address(address)?;
+            }
             let mut response = http::Response::new(Full::new(answer.body));
             (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);
             Ok(response.into())
@@ -291,12 +326,15 @@ impl HttpClient for Http {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::{
+        process::Command,
+        sync::{Arc, Mutex},
+    };
 
-    use model::traffic::acme::AcmeSpec;
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::stand_in;
 
     /// An authority with one answer for everything, which notes what it is told.
     #[derive(Clone, Default)]
@@ -334,7 +372,8 @@ mod tests {
         let (directory, email) = ("https://ca".into(), Some("b@site".into()));
         let authority = AcmeSpec { directory, email, ..AcmeSpec::default() };
         let account = Some(Clear::new(kept.to_string()));
-        let mut order = Order { authority, key: None, account, hosts: ["web.site".to_owned()].into() };
+        let mut order =
+            Order { authority, key: None, account, hosts: ["web.site".to_owned()].into(), replaces: None };
         let asked = Agreeing::default();
         for _ in 0..2 {
             let mut fresh = None;
@@ -351,5 +390,78 @@ mod tests {
         };
         assert!(is_kept(Some("a"), Some("a")) && is_kept(None, Some("b")) && is_kept(Some("a"), None));
         assert!(!is_kept(Some("a"), Some("b")));
+    }
+
+    #[tokio::test]
+    async fn renewal_names_the_old_certificate_and_goes_on_if_that_is_refused() {
+        let (tell, told) = std::sync::mpsc::channel();
+        let (directory, trusted) = stand_in::serve(move |own, path, body| {
+            let nonce = "replay-nonce: 1\r\n";
+            if path != "/order" {
+                let order = format!("{own}/order");
+                let all =
+                    json!({ "newNonce": own, "newAccount": own, "newOrder": order, "renewalInfo": own });
+                return stand_in::json(200, nonce, &all);
+            }
+            let signed: Value = serde_json::from_slice(body).expect("JSON");
+            let payload = BASE64_URL_SAFE_NO_PAD.decode(signed["payload"].as_str().expect("a payload"));
+            let payload: Value = serde_json::from_slice(&payload.expect("base64url")).expect("JSON");
+            tell.send(payload["replaces"].clone()).expect("heard");
+            let kind = if payload["replaces"].is_null() { "rateLimited" } else { "alreadyReplaced" };
+            stand_in::json(409, nonce, &json!({ "type": format!("urn:ietf:params:acme:error:{kind}") }))
+        })
+        .await;
+        let (_, key) = instant_acme::Key::generate_pkcs8().expect("a key");
+        let key = BASE64_URL_SAFE_NO_PAD.encode(key.secret_pkcs8_der());
+        let kept = json!({ "id": directory, "key_pkcs8": key, "directory": directory });
+        let order = Order {
+            authority: AcmeSpec { directory, authority: Some(trusted), ..AcmeSpec::default() },
+            key: None,
+            account: Some(Clear::new(kept.to_string())),
+            hosts: ["web.site".to_owned()].into(),
+            replaces: Some(renewal::tests::certificate()),
+        };
+        let asking = Asking { job: 1, inputs: mpsc::channel(1).0, serving: oneshot::channel().1 };
+        let refused = place(&order, asking).await.outcome.expect_err("refused");
+        assert!(refused.too_often, "{refused:?}");
+        assert_eq!(told.try_iter().collect::<Vec<_>>(), [json!(renewal::tests::ID), Value::Null]);
+    }
+
+    #[tokio::test]
+    async fn malformed_address_in_a_directory_fails_the_order() {
+        let all = |own: &str| json!({ "newNonce": "no address", "newAccount": own, "newOrder": own });
+        let (directory, trusted) = stand_in::serve(move |own, _, _| stand_in::json(200, "", &all(own))).await;
+        let authority = AcmeSpec { directory, authority: Some(trusted), ..AcmeSpec::default() };
+        let order = Order { authority, key: None, account: None, hosts: BTreeSet::new(), replaces: None };
+        let asking = Asking { job: 1, inputs: mpsc::channel(1).0, serving: oneshot::channel().1 };
+        let refused = place(&order, asking).await.outcome.expect_err("refused");
+        assert!(refused.why.contains("malformed"), "{refused:?}");
+    }
+
+    /// Runs itself again with a pipe for the machine's certificates, which only the runtime's one thread ends.
+    #[tokio::test]
+    async fn order_that_waits_for_the_machines_certificates_blocks_no_other_task() {
+        const PIPE: &str = "ORCH_TEST_CERTIFICATE_PIPE";
+        let Some(pipe) = std::env::var_os(PIPE) else {
+            let directory = tempfile::tempdir().expect("a directory");
+            let pipe = directory.path().join("certificates");
+            assert!(Command::new("mkfifo").arg(&pipe).status().expect("mkfifo").success());
+            let mut again = Command::new("timeout");
+            again.arg("60").arg(std::env::current_exe().expect("this program"));
+            again
+                .arg("order_that_waits_for_the_machines_certificates")
+                .env(PIPE, &pipe)
+                .env("SSL_CERT_FILE", &pipe);
+            let output = again.output().expect("it runs");
+            assert!(output.status.success(), "{output:?}");
+            return;
+        };
+        let authority = AcmeSpec::default();
+        let order = Order { authority, key: None, account: None, hosts: BTreeSet::new(), replaces: None };
+        let (inputs, mut ended) = mpsc::channel(1);
+        Orders::default().begin(&tokio::runtime::Handle::current(), 1, order, inputs);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        std::fs::write(pipe, "").expect("written");
+        assert!(ended.recv().await.is_some());
     }
 }

@@ -31,7 +31,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    acme::Orders,
+    acme::{Orders, renewal},
     backup,
     cmd::reach,
     edge,
@@ -515,6 +515,9 @@ impl CoreLoop {
                 Action::EndData { volume } => drop(self.attended.remove(&volume)),
                 Action::OrderCertificate { job, order } => {
                     self.orders.begin(&self.sockets, job, *order, self.own.clone());
+                }
+                Action::AskRenewal { job, authority, certificate } => {
+                    self.sockets.spawn(renewal::report(job, *authority, certificate, self.own.clone()));
                 }
                 Action::ChallengesServed { job } => self.orders.go_on(job),
                 Action::KeepKeys { sequence, keyring } => self.keep_keys(sequence, keyring),

@@ -5,7 +5,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use model::{access::identity::CertName, id::ClusterId, time::WallTime};
 use rustls_pki_types::{CertificateDer, UnixTime, pem::PemObject};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
-use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
+use x509_parser::{
+    certificate::X509Certificate,
+    extensions::{GeneralName, ParsedExtension},
+    prelude::FromDer,
+};
 
 use crate::{
     CertificateError, ClockProblem, Fingerprint, NameError, Validity,
@@ -258,6 +262,17 @@ fn nth_of(parsed: &X509Certificate<'_>) -> u32 {
 /// These are not the bytes of a certificate.
 pub fn validity(der: &[u8]) -> Result<Validity, CertificateError> {
     Ok(validity_of(&parse(der)?))
+}
+
+/// The authority key identifier and the encoded serial number of any certificate (DER), which name
+/// it in ACME's renewal information. `None`: it is malformed, or has no such identifier.
+pub fn renewal_id(der: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let parsed = parse(der).ok()?;
+    let key = parsed.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
+        _ => None,
+    })?;
+    Some((key.0.to_vec(), parsed.raw_serial().to_vec()))
 }
 
 fn validity_of(parsed: &X509Certificate<'_>) -> Validity {

@@ -24,7 +24,7 @@ mod token;
 mod validity;
 
 pub use ca::{BACKDATE, CA_LIFETIME, ClusterCa, FoundError, Subject, key_print};
-pub use certificate::{CaCertificate, LeafCertificate, validity};
+pub use certificate::{CaCertificate, LeafCertificate, renewal_id, validity};
 pub use deploy_token::{DeploySecret, DeployToken, DeployTokenError};
 pub use error::{CertificateError, IssueError, KeyError};
 pub use fingerprint::{Fingerprint, FingerprintError};

@@ -199,7 +199,8 @@ impl World {
             Action::AttendData { streams, end } => self.attend(manager, streams, *end),
             Action::EndData { volume } => self.data.close(manager, Some(&volume)),
             // No authority is declared in this world.
-            Action::OrderCertificate { .. } | Action::ChallengesServed { .. } => {}
+            Action::OrderCertificate { .. } | Action::AskRenewal { .. } | Action::ChallengesServed { .. } => {
+            }
             Action::AskLogin { job, question } => {
                 // Where there are no logins there is no method that could be asked about.
                 let Some(logins) = &mut self.workload.logins else { return };
@@ -566,7 +567,7 @@ fn kind(action: &Action) -> u64 {
         Action::TryDisk => 19,
         Action::Backup(_) => 20,
         Action::AttendData { .. } | Action::EndData { .. } => 21,
-        Action::OrderCertificate { .. } => 22,
+        Action::OrderCertificate { .. } | Action::AskRenewal { .. } => 22,
         Action::ChallengesServed { .. } => 23,
     }
 }

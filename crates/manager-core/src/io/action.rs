@@ -5,10 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{
     access::identity::Identity,
+    cluster::sealed::Clear,
     id::{MemberId, NodeId},
     node::session::ManagerMessage,
     request::{ApiError, Reply},
-    traffic::acme::Order,
+    traffic::acme::{AcmeSpec, Order},
 };
 use seal::Keyring;
 use store::Store;
@@ -173,6 +174,16 @@ pub enum Action {
         job: u64,
         /// From whom, and for which hosts.
         order: Box<Order>,
+    },
+    /// Ask an authority when to renew a certificate, with a limit on time, and report
+    /// [`Event::RenewalAnswered`](crate::Event::RenewalAnswered).
+    AskRenewal {
+        /// Names the answer.
+        job: u64,
+        /// Who issued it.
+        authority: Box<AcmeSpec>,
+        /// The value of its secret.
+        certificate: Clear,
     },
     /// The nodes answer what an authority looks for: let it look.
     ChallengesServed {

@@ -13,7 +13,7 @@ use model::{
     id::{MemberId, RequestId},
     node::session::AgentMessage,
     request::{ApiError, Consistency, Request},
-    traffic::acme::{Challenge, Ordered},
+    traffic::acme::{Challenge, Ordered, Renewal},
 };
 
 use crate::io::{
@@ -182,6 +182,13 @@ pub enum Event {
         job: u64,
         /// What came of it.
         ordered: Box<Ordered>,
+    },
+    /// [`Action::AskRenewal`](crate::Action::AskRenewal) is done.
+    RenewalAnswered {
+        /// Which.
+        job: u64,
+        /// Empty if the authority has no renewal information, or did not answer.
+        renewal: Renewal,
     },
     /// [`Action::AskLogin`](crate::Action::AskLogin) is done.
     LoginAnswered {

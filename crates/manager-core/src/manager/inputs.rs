@@ -95,6 +95,9 @@ impl Manager {
                 job,
                 *ordered,
             ),
+            Event::RenewalAnswered { job, renewal } => {
+                self.routing.on_renewal_answered(&self.raft, &mut self.effects, job, renewal);
+            }
             Event::LoginAnswered { job, answer } => self.auth.on_login_answered(
                 &self.raft,
                 &mut self.effects,

@@ -3,6 +3,8 @@
 //! How far each has come lies in the replicated state, noted before the authority is asked: a new leader orders nothing that its
 //! predecessor has, and what that one left half done only after a pause. So a manager that an order brings down does not take all others
 //! with it either. Orders themselves are the leader's own memory.
+//!
+//! A certificate is due after two thirds of its life, unless the authority's renewal information (RFC 9773) suggests another window.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +16,7 @@ use model::{
     time::Instant,
     traffic::{
         acme,
-        acme::{Certificate, Challenge, Issued, Order, Ordered, Refused},
+        acme::{Certificate, Challenge, Issued, Order, Ordered, Refused, Renewal},
     },
 };
 use store::Store;
@@ -38,6 +40,14 @@ const FIRST_PAUSE: Duration = Duration::from_secs(120);
 const LONGEST_PAUSE: Duration = Duration::from_secs(6 * 3600);
 /// After an authority that was asked too often.
 const TOO_OFTEN: Duration = Duration::from_secs(3600);
+/// Requests for renewal information under way at a time.
+const ASKED_AT_ONCE: usize = 4;
+/// Between two of them for a certificate, unless the authority says otherwise, within these bounds.
+const ASK_AGAIN: Duration = Duration::from_secs(6 * 3600);
+const ASK_SOONEST: Duration = Duration::from_secs(60);
+const ASK_LATEST: Duration = Duration::from_secs(24 * 3600);
+/// Before the first one for a new certificate: an authority that always says "now" causes no loop.
+const ASK_FIRST: Duration = Duration::from_secs(3600);
 
 /// A leader's orders.
 #[derive(Debug)]
@@ -47,6 +57,10 @@ pub(crate) struct Certificates {
     /// When the next one is due.
     at: Option<Instant>,
     orders: BTreeMap<u64, UnderWay>,
+    /// The secrets whose renewal information is being fetched, by job.
+    asking: BTreeMap<u64, String>,
+    /// When it is fetched next, by secret; absent: at once.
+    ask_at: BTreeMap<String, Instant>,
 }
 
 #[derive(Debug)]
@@ -57,11 +71,19 @@ struct UnderWay {
     challenges: Vec<Challenge>,
     /// The authority is told when all nodes have them, or now.
     told_by: Option<Instant>,
+    /// The authority has accepted its account.
+    has_account: bool,
 }
 
 impl Default for Certificates {
     fn default() -> Self {
-        Self { stale: true, at: None, orders: BTreeMap::new() }
+        Self {
+            stale: true,
+            at: None,
+            orders: BTreeMap::new(),
+            asking: BTreeMap::new(),
+            ask_at: BTreeMap::new(),
+        }
     }
 }
 
@@ -72,6 +94,28 @@ impl Certificates {
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.orders.values().filter_map(|order| order.told_by).chain(self.at).min()
+    }
+
+    fn wake_at(&mut self, at: Instant) {
+        self.at = Some(self.at.map_or(at, |known| known.min(at)));
+    }
+
+    /// Asks for the renewal information of a certificate that is not due yet, if it is time to.
+    fn ask_renewal(&mut self, raft: &Raft, effects: &mut Effects, pki: &Pki, due: &certificates::Due<'_>) {
+        // After a failure, `due` is the end of a pause.
+        let is_settled = raft.store().certificate(&due.secret).is_some_and(|known| known.failures == 0);
+        if !is_settled || self.asking.values().any(|secret| *secret == due.secret) {
+            return;
+        }
+        if let Some(&at) = self.ask_at.get(&due.secret).filter(|at| **at > raft.now().mono) {
+            self.wake_at(at);
+        } else if self.asking.len() < ASKED_AT_ONCE
+            && let Ok(certificate) = pki.secret(raft, &due.secret)
+        {
+            let (job, authority) = (effects.next_id(), Box::new(due.authority.spec.clone()));
+            self.asking.insert(job, due.secret.clone());
+            effects.act(Action::AskRenewal { job, authority, certificate });
+        }
     }
 }
 
@@ -101,29 +145,26 @@ impl Routing {
         let over: Vec<String> = over.filter(|secret| store.certified_by(secret).next().is_none()).collect();
         let mut orders: Vec<(Certificate, _)> = Vec::new();
         for due in wanted {
-            let is_begun =
-                |secret: &str| under_way.orders.values().any(|order| order.certificate.secret == secret);
-            let is_ordered = is_begun(&due.secret);
+            let is_ordered = under_way.orders.values().any(|order| order.certificate.secret == due.secret);
             let begun = under_way.orders.values().map(|order| &order.certificate);
             let all = begun.chain(orders.iter().map(|(certificate, _)| certificate));
             let spec = &due.authority.spec;
-            // Until an order has ended at this directory, the account may be one of another.
-            let has_ended_here = |known: &Certificate| {
-                known.authority == spec.name && known.directory == spec.directory && !is_begun(&known.secret)
+            // One order goes first, or each might open an account of its own.
+            let shows_account = |order: &UnderWay| {
+                let Certificate { authority, declared, .. } = &order.certificate;
+                order.has_account && *authority == spec.name && *declared == due.authority.set
             };
-            // Each would open an account of its own, and some authorities take a binding only once.
-            let uses_binding = spec.key_id.is_some()
-                && (store.item(ItemKind::Secret, &acme::account_of(&spec.name)).is_none()
-                    || !store.certificates().iter().any(has_ended_here));
-            let at_once = if uses_binding { 1 } else { AT_ONCE };
+            let has_account = under_way.orders.values().any(shows_account)
+                && store.item(ItemKind::Secret, &acme::account_of(&spec.name)).is_some();
+            let at_once = if has_account { AT_ONCE } else { 1 };
             let is_busy = all.filter(|other| other.authority == spec.name).count() >= at_once;
             if is_ordered || (due.at <= time && is_busy) {
                 // What ends one of them is a reason to look again.
                 continue;
             }
             if due.at > time {
-                let at = now + due.at.since(time) + Duration::from_millis(1);
-                under_way.at = Some(under_way.at.map_or(at, |known| known.min(at)));
+                under_way.wake_at(now + due.at.since(time) + Duration::from_millis(1));
+                under_way.ask_renewal(raft, effects, pki, &due);
                 continue;
             }
             let known = store.certificate(&due.secret).cloned().unwrap_or_default();
@@ -139,7 +180,10 @@ impl Routing {
             };
             orders.push((certificate, due.authority.spec.clone()));
         }
+        // An answer about the previous certificate must not move the next one's date.
+        under_way.asking.retain(|_, secret| orders.iter().all(|(ordered, _)| ordered.secret != *secret));
         for secret in over {
+            under_way.ask_at.remove(&secret);
             effects.propose_own(Command::ForgetCertificate { secret }, Purpose::Certificate);
         }
         for (certificate, authority) in orders {
@@ -164,20 +208,22 @@ impl Routing {
         note_certificate(effects, certificate.clone(), None);
         let Some(key) = key else { return };
         let account = pki.secret(raft, &acme::account_of(&authority.name)).ok();
+        let replaces = pki.secret(raft, &certificate.secret).ok();
         let (job, hosts) = (effects.next_id(), certificate.hosts.clone());
         let Some(lead) = &mut self.lead else { return };
-        let order = UnderWay { certificate, challenges: Vec::new(), told_by: None };
+        let order = UnderWay { certificate, challenges: Vec::new(), told_by: None, has_account: false };
         lead.certificates.orders.insert(job, order);
-        let order = Box::new(Order { authority, key, account, hosts });
+        let order = Box::new(Order { authority, key, account, hosts, replaces });
         effects.act(Action::OrderCertificate { job, order });
     }
 
     /// An authority is about to look for these at the hosts of an order.
     pub(crate) fn on_challenged(&mut self, raft: &Raft, job: u64, challenges: Vec<Challenge>) {
         let told_by = Some(raft.now().mono + TOLD);
-        let order = self.lead.as_mut().and_then(|lead| lead.certificates.orders.get_mut(&job));
-        let Some(order) = order else { return };
-        (order.challenges, order.told_by) = (challenges, told_by);
+        let Some(lead) = &mut self.lead else { return };
+        let Some(order) = lead.certificates.orders.get_mut(&job) else { return };
+        (order.challenges, order.told_by, order.has_account) = (challenges, told_by, true);
+        lead.certificates.stale = true;
         self.give_challenges(raft.store());
     }
 
@@ -217,6 +263,7 @@ impl Routing {
         let Some(lead) = &mut self.lead else { return };
         let Some(order) = lead.certificates.orders.remove(&job) else { return };
         lead.certificates.stale = true;
+        lead.certificates.ask_at.insert(order.certificate.secret.clone(), raft.now().mono + ASK_FIRST);
         self.give_challenges(raft.store());
         let mut certificate = order.certificate;
         if let Some(account) = ordered.account {
@@ -247,6 +294,28 @@ impl Routing {
         note_certificate(effects, certificate, version);
     }
 
+    /// Moves a certificate's renewal into the window that its authority suggests.
+    pub(crate) fn on_renewal_answered(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        job: u64,
+        renewal: Renewal,
+    ) {
+        let Some(lead) = &mut self.lead else { return };
+        let Some(secret) = lead.certificates.asking.remove(&job) else { return };
+        let known = raft.store().certificate(&secret);
+        let pause = renewal.retry_after.unwrap_or(ASK_AGAIN).clamp(ASK_SOONEST, ASK_LATEST);
+        lead.certificates.ask_at.insert(secret, raft.now().mono + pause);
+        lead.certificates.stale = true;
+        let (Some(known), Some((start, end))) = (known, renewal.window) else { return };
+        let time = raft.cluster_time();
+        if !(time + start..=time + end).contains(&known.due) {
+            let within = end.saturating_sub(start).mul_f64(f64::from(effects.random() % 1_000) / 1_000.0);
+            note_certificate(effects, Certificate { due: time + start + within, ..known.clone() }, None);
+        }
+    }
+
     /// Without it the next order would open another one.
     pub(crate) fn keep_account(
         &self,
@@ -272,7 +341,8 @@ impl Routing {
                 skipping: Vec::new(),
             },
         };
-        effects.propose_own(command, Purpose::Nobody);
+        // Further orders wait until it is applied.
+        effects.propose_own(command, Purpose::Certificate);
     }
 }
 

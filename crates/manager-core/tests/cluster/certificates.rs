@@ -13,7 +13,7 @@ use model::{
     },
     time::ClusterTime,
     traffic::{
-        acme::{AcmeSpec, Issued, Order, Ordered, Refused},
+        acme::{AcmeSpec, Issued, Order, Ordered, Refused, Renewal},
         route::{HttpPort, IngressPort, PortTls},
     },
 };
@@ -251,6 +251,53 @@ fn first_orders_with_a_binding_open_one_account() {
     world.admin(Request::put(Object::AcmeAuthority(Box::new(moved))));
     world.until("both orders at the other directory", |world| world.orders.len() == 4);
     assert_eq!(world.orders[3].account, Some(Clear::new(directory)));
+}
+
+#[test]
+fn first_orders_without_a_binding_open_one_account() {
+    let mut world = World::new(95);
+    world.join_node();
+    world.issue = Some(issues);
+    authority(&mut world, "it@site.example");
+    let Request::CreateService(mut spec) = web() else { panic!("a service") };
+    for number in 1..10 {
+        let mut other = IngressPort { published: 8443 + number, ..spec.ports[0].clone() };
+        other.http.as_mut().expect("HTTP").hosts = vec![format!("h{number}.site.example")];
+        std::sync::Arc::make_mut(&mut spec).ports.push(other);
+    }
+    world.admin(Request::CreateService(spec));
+    world.until("all orders", |world| world.orders.len() == 10);
+    assert_eq!(world.orders.iter().filter(|order| order.account.is_none()).count(), 1);
+}
+
+#[test]
+fn certificate_is_renewed_in_the_window_that_its_authority_suggests() {
+    let mut world = World::new(96);
+    let node = world.join_node();
+    world.issue = Some(issues);
+    authority(&mut world, "it@site.example");
+    world.insist(admin(), web()).expect("declared");
+    world.until("the certificate", |world| presented(world, node) == Some(1));
+    let due = |world: &World| world.store(ONE).certificate(SECRET).expect("noted").due;
+    let first = due(&world);
+
+    // A new leader asks at once.
+    let minute = Duration::from_secs(60);
+    world.renewal = Renewal { window: Some((minute * 8, minute * 9)), retry_after: Some(minute) };
+    world.crash(ONE);
+    world.restart(ONE);
+    world.until("the question", |world| world.renewals_asked == 1);
+    world.run_for(minute / 2);
+    assert!(due(&world) > first + minute);
+    assert_eq!((world.renewals_asked, world.orders.len()), (1, 1));
+
+    // As after a revocation.
+    world.renewal.window = Some((Duration::ZERO, Duration::ZERO));
+    world.run_for(minute);
+    assert_eq!(world.orders.len(), 2);
+    assert_eq!(world.orders[1].replaces, Some(Clear::new("certificate and key")));
+    world.run_for(minute * 3);
+    assert_eq!(world.orders.len(), 2, "an authority that always says so causes no loop");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use model::{
     service::{Mode, ServiceSpec},
     status::Message,
     time::{Instant, Now, WallTime},
-    traffic::acme::{Challenge, Order, Ordered},
+    traffic::acme::{Challenge, Order, Ordered, Renewal},
 };
 use seal::Keyring;
 
@@ -85,6 +85,10 @@ pub struct World {
     pub orders: Vec<Order>,
     /// What comes of them once the nodes answer the authority; `None`: nothing ever does.
     pub issue: Option<fn(&Order) -> Ordered>,
+    /// What authorities say about renewals.
+    pub renewal: Renewal,
+    /// How often they were asked.
+    pub renewals_asked: usize,
     /// Whose nodes do not answer yet.
     ordering: BTreeMap<u64, Order>,
     pub now: Now,
@@ -152,6 +156,8 @@ impl World {
             is_external_away: false,
             orders: Vec::new(),
             issue: None,
+            renewal: Renewal::default(),
+            renewals_asked: 0,
             ordering: BTreeMap::new(),
             now: Now { mono: Instant::from_millis(1_000), wall: WallTime(1_800_000_000_000_000) },
             parcels: BTreeMap::new(),
@@ -410,14 +416,25 @@ impl World {
             Action::EndData { .. } => self.volume_work.clear(),
             Action::OrderCertificate { job, order } => {
                 self.orders.push((*order).clone());
+                if let Some(account) = self.issue.and_then(|issue| issue(&order).account) {
+                    let opened = Event::AccountOpened { authority: order.authority.name.clone(), account };
+                    self.send(Duration::from_millis(1), later(opened));
+                }
                 self.ordering.insert(job, *order);
                 let challenges = vec![Challenge { token: "token".into(), answer: "token.key".into() }];
                 self.send(Duration::from_millis(1), later(Event::Challenged { job, challenges }));
             }
+            Action::AskRenewal { job, .. } => {
+                self.renewals_asked += 1;
+                self.send(
+                    Duration::from_millis(1),
+                    later(Event::RenewalAnswered { job, renewal: self.renewal }),
+                );
+            }
             Action::ChallengesServed { job } => {
                 let order = self.ordering.remove(&job).expect("it was ordered");
                 if let Some(issue) = self.issue {
-                    let ordered = Box::new(issue(&order));
+                    let ordered = Box::new(Ordered { account: None, ..issue(&order) });
                     self.send(Duration::from_millis(1), later(Event::CertificateOrdered { job, ordered }));
                 }
             }

@@ -3,7 +3,7 @@
 //! A port that says [`AUTO`] in place of a secret has one. It lies in a secret of the managers' own ([`secret_of`]), whose name nobody can
 //! declare or mount, and reaches the nodes as any certificate of a port does.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -191,6 +191,17 @@ pub struct Order {
     pub account: Option<Clear>,
     /// For which hosts.
     pub hosts: BTreeSet<String>,
+    /// The certificate that it renews, as in [`Issued::value`].
+    pub replaces: Option<Clear>,
+}
+
+/// An authority's renewal information for a certificate (RFC 9773). Times count from its answer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Renewal {
+    /// Start and end of the window in which to renew; `None`: the authority suggests none.
+    pub window: Option<(Duration, Duration)>,
+    /// When to ask again.
+    pub retry_after: Option<Duration>,
 }
 
 /// What came of an order.
@@ -208,7 +219,7 @@ pub struct Issued {
     /// The chain and its key, PEM, one after the other.
     pub value: Clear,
     /// How long it lives, by the authority's clock.
-    pub life: std::time::Duration,
+    pub life: Duration,
     /// When it ends, by the authority's clock.
     pub ends: ClusterTime,
 }

@@ -203,6 +203,7 @@ impl Site {
             | Action::AttendData { .. }
             | Action::EndData { .. }
             | Action::OrderCertificate { .. }
+            | Action::AskRenewal { .. }
             | Action::ChallengesServed { .. }
             | Action::AskLogin { .. }
             | Action::Authority { .. }
