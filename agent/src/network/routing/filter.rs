@@ -23,6 +23,8 @@ pub(super) async fn remove() -> Result<(), String> {
 /// - `dnat to ip daddr` changes nothing, and keeps the engine's DNAT from a connection. In `to_site`
 ///   the engine would take an address of a network for one of the host. In `from_site` the replies
 ///   of a container could not reach the client, so docker-proxy has to carry the connection.
+/// - `keep_apart` repeats the engine's isolation of the bridges, which Docker before 28 does not
+///   restore after a reload of firewalld (CVE-2025-54410). Host ports are left to the engine.
 fn table(bridges: &[Bridge], host_ports: &[HostPort]) -> String {
     let subnets = set(bridges.iter().map(|bridge| bridge.subnet.to_string()));
     let ports = set(host_ports.iter().map(|port| match port.protocol {
@@ -36,6 +38,10 @@ fn table(bridges: &[Bridge], host_ports: &[HostPort]) -> String {
              dnat to ip daddr"
         ),
     };
+    let from_other_bridges: String = bridges
+        .iter()
+        .map(|Bridge { name, .. }| format!("    oifname \"{name}\" iifname != \"{name}\" drop\n"))
+        .collect();
     format!(
         "{DELETE}table ip orch_routing {{
   chain from_containers {{
@@ -56,6 +62,12 @@ fn table(bridges: &[Bridge], host_ports: &[HostPort]) -> String {
     type nat hook prerouting priority -110;
     {from_site}
   }}
+  chain keep_apart {{
+    type filter hook forward priority -10;
+    iifgroup != {GROUP} accept
+    oifgroup != {GROUP} accept
+    ct status dnat accept
+{from_other_bridges}  }}
 }}
 "
     )
