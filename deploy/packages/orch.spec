@@ -21,6 +21,7 @@ Orch keeps containers running on several machines with plain Docker Engines.
 %package -n orch-manager
 Summary: Container orchestrator: managers
 Requires: systemd
+Recommends: firewalld-filesystem
 Suggests: orchctl
 
 %description -n orch-manager
@@ -32,6 +33,7 @@ Summary: Container orchestrator: the agent of each node
 Requires: systemd
 Recommends: (docker-ce or moby-engine or docker)
 Recommends: nftables
+Recommends: firewalld-filesystem
 
 %description -n orch-agent
 It makes this machine's Docker Engine run what the managers assigned, and
@@ -81,6 +83,7 @@ fi
 %files -n orch-manager
 %defattr(-,root,root)
 /usr/bin/orch-manager
+/usr/lib/firewalld/services/orch-manager.xml
 /usr/lib/systemd/system/orch-manager.service
 /usr/lib/sysusers.d/orch-manager.conf
 /usr/share/doc/orch-manager
@@ -89,6 +92,8 @@ fi
 %files -n orch-agent
 %defattr(-,root,root)
 /usr/bin/orch-agent
+/usr/lib/firewalld/services/orch-agent.xml
+/usr/lib/firewalld/zones/orch.xml
 /usr/lib/systemd/system/orch-agent.service
 /usr/lib/sysusers.d/orch-agent.conf
 /usr/share/doc/orch-agent

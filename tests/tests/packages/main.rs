@@ -49,6 +49,7 @@ fn come_and_go(suite: &str) {
     for package in NAMES {
         system.sh(&format!("grep -q 'Apache License' /usr/share/doc/{package}/copyright"));
     }
+    system.sh("cd /usr/lib/firewalld; ls services/orch-manager.xml services/orch-agent.xml zones/orch.xml");
     let enabled = "find /etc/systemd -name 'orch-*' -type l";
     assert_eq!(system.sh(enabled), "", "nothing starts before the host has joined");
 

@@ -38,6 +38,8 @@ fn rpm_packages_come_and_go() {
     let shared: Vec<&str> = listed.lines().filter(|path| !seen.insert(*path)).collect();
     assert_eq!(shared, [""; 0]);
 
+    // These directories belong to firewalld-filesystem.
+    system.sh("mkdir -p /usr/lib/firewalld/services /usr/lib/firewalld/zones");
     let before = system.files();
     let install = |how: &str, version: &str| {
         let files = files(version);

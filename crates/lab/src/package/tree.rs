@@ -47,6 +47,13 @@ pub fn make(root: &Path, name: &str, program: &Path, licences: &str, bill: &str)
             &format!("deploy/systemd/{name}.sysusers"),
             &root.join(format!("usr/lib/sysusers.d/{name}.conf")),
         )?;
+        copy(
+            &format!("deploy/firewalld/services/{name}.xml"),
+            &root.join(format!("usr/lib/firewalld/services/{name}.xml")),
+        )?;
+        if daemon == "agent" {
+            copy("deploy/firewalld/zones/orch.xml", &root.join("usr/lib/firewalld/zones/orch.xml"))?;
+        }
         copy(&format!("deploy/systemd/{daemon}.toml"), &examples.join(format!("{daemon}.toml")))?;
     } else {
         for (shell, place) in COMPLETIONS {
