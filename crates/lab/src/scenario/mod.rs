@@ -34,6 +34,8 @@ enum Name {
     Releases(releases::Options),
     /// A WildFly with its database in a site's week: crashes, a restarted database, releases, power cuts
     Java(java::Options),
+    /// Three replicas of WildFly form one cluster, and keep their sessions through a kill and a release
+    JavaCluster(java::cluster::Options),
     /// Machines, disks, links and servers that are neither dead nor alive, while clients write and ask
     HalfDead(half_dead::Options),
     /// Ten faults that sites have: does the first page name each cause within five seconds?
@@ -62,6 +64,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Name::Traffic(options) => traffic::run(options),
         Name::Releases(options) => releases::run(options),
         Name::Java(options) => java::run(options),
+        Name::JavaCluster(options) => java::cluster::run(options),
         Name::HalfDead(options) => half_dead::run(options),
         Name::Faults(options) => faults::run(options),
         Name::Stacks(options) => stacks::run(options),

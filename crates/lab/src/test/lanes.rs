@@ -159,7 +159,11 @@ fn full() -> Vec<Lane> {
                 Step::Files(&["packages"]),
             )
         },
-        added(3, "hosts", "commands over ssh, cut links and dead hosts", Step::Files(&["hosts"])),
+        added(5, "hosts", "commands over ssh, firewalld, cut links and dead hosts", Step::Files(&["hosts"])),
+        Lane {
+            needs: &[Need::Root, Need::Docker, Need::Network, Need::Conda],
+            ..added(3, "beamline", "EPICS clients find their IOCs as the guide says", Step::Ignored("hosts"))
+        },
         Lane {
             ci_minutes: None,
             ..added(0, "mixed-engines", "image stores, CDI and an upgraded engine", Step::Ignored("nodes"))
@@ -194,6 +198,12 @@ fn full() -> Vec<Lane> {
             "java-guide",
             "a WildFly with the probes of the Java guide recovers from a killed database",
             Step::Lab("scenario java --debug --short --only=remedy"),
+        ),
+        added(
+            8,
+            "java-cluster",
+            "three replicas of WildFly form one cluster, and keep sessions through a kill and a release",
+            Step::Lab("scenario java-cluster --debug"),
         ),
         added(
             3,

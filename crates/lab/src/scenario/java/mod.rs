@@ -2,6 +2,7 @@
 //! beamline that writes all the time. It runs first from a [plain] Compose file, then with the commands of docs/java.md.
 
 mod beamline;
+pub mod cluster;
 pub mod image;
 mod plain;
 
