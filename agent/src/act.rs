@@ -15,6 +15,7 @@ use tokio::{
     time::Instant,
 };
 
+use crate::network::Networks;
 use crate::{
     connection::{Connection, ConnectionErrors},
     docker_api::DockerApi,
@@ -39,6 +40,8 @@ pub struct Traffic {
     pub requests: mpsc::UnboundedSender<TrafficRequest>,
     /// To the networks' keeper: those to be kept whole.
     pub networks: watch::Sender<Vec<NetworkRoute>>,
+    /// The networks themselves.
+    pub kept: Networks,
 }
 
 /// What is on this machine.
@@ -199,6 +202,16 @@ impl Executor {
                     self.spawn(self.logs.clone().push_usage(address, stream, tasks, follow));
                 }
             }
+            Action::MeasureLoad { cpu, requests } => {
+                let measuring =
+                    crate::load::measure(self.logs.engine(), self.traffic.requests.clone(), cpu, requests);
+                let events = self.events.clone();
+                self.spawn(async move {
+                    if let Some(samples) = measuring.await {
+                        drop(events.send(Event::LoadMeasured(samples)).await);
+                    }
+                });
+            }
             Action::OpenExec { connection, stream, container, exec } => {
                 let address = self.current(connection).map(|current| current.address.clone());
                 self.spawn(self.execs.clone().run(address, exec::Wanted { stream, container, exec }));
@@ -206,7 +219,8 @@ impl Executor {
             Action::Mesh(mut config) => {
                 self.files.locate_certificates(&mut config.table);
                 self.traffic.networks.send_if_modified(|networks| {
-                    let changed = *networks != config.table.networks;
+                    let changed = self.traffic.kept.free_dns_port(config.frees_dns_port)
+                        || *networks != config.table.networks;
                     networks.clone_from(&config.table.networks);
                     changed
                 });

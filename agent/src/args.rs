@@ -136,7 +136,7 @@ pub struct Mesh {
 #[derive(Debug, Args)]
 pub struct Hold {
     /// What to mount; nothing: release all that is held below the directory.
-    #[arg(long, requires = "inode")]
+    #[arg(long)]
     pub source: Option<PathBuf>,
     /// Which one that has to be, DEVICE:INODE.
     #[arg(long)]
@@ -144,6 +144,12 @@ pub struct Hold {
     /// Follow no link that lies there.
     #[arg(long)]
     pub no_links: bool,
+    /// Create the directory, whose path starts at the source.
+    #[arg(long)]
+    pub make: bool,
+    /// Mount the source in the container of this process.
+    #[arg(long)]
+    pub into: Option<u32>,
     /// Where.
     #[arg(long)]
     pub at: PathBuf,

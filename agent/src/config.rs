@@ -2,12 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, anyhow, bail};
+use declaration::text;
 use model::{
     node::Facts,
     validate::{validate_address, validate_facts},
@@ -127,29 +128,20 @@ impl Config {
     /// It cannot be read, or holds a key that does not exist; says where.
     pub fn read(asked: Option<&Path>, default: &Path) -> Result<Self> {
         let path = asked.unwrap_or(default);
-        match fs::read_to_string(path) {
-            Ok(text) => toml::from_str(&text).map_err(|error| {
-                anyhow!("configuration {}: {}", path.display(), without_values(&text, &error))
-            }),
+        match text::read(path) {
+            Ok(text) => {
+                text::from_toml(&text).map_err(|why| anyhow!("configuration {}: {why}", path.display()))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound && asked.is_none() => Ok(Self::default()),
             Err(error) => Err(error).with_context(|| format!("configuration {}", path.display())),
         }
     }
 }
 
-/// What is wrong and in which line. The parser's own message quotes that line and the value, which
-/// may be the login of `logs_to`, and this goes to the journal.
-fn without_values(text: &str, error: &toml::de::Error) -> String {
-    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    let (line, why) = (before.split('\n').count(), error.message());
-    match why.rsplit_once(", expected ").filter(|_| why.starts_with("invalid type")) {
-        Some((_, expected)) => format!("line {line}: expected {expected}"),
-        None => format!("line {line}: {why}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -163,9 +155,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("agent.toml");
         for (wrong, says) in [
-            ("header = { Authorization = 'hunter2' }", "line 3: unknown field `header`"),
+            ("header = { Authorization = 'hunter2' }", "line 3: logs_to.header: unknown field"),
             ("headers = { Authorization: 'hunter2' }", "line 3: "),
-            ("headers = 'Authorization: hunter2'", "line 3: expected a map"),
+            ("headers = 'Authorization: hunter2'", "line 3: logs_to.headers: a mapping"),
+            ("headers =\u{a0}{ Authorization = 'hunter2' }", "line 3: column 10 has a no-break"),
         ] {
             fs::write(&path, format!("[logs_to]\nurl = 'http://a/'\n{wrong}\n")).unwrap();
             let told = format!("{:#}", Config::read(None, &path).unwrap_err());

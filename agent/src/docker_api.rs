@@ -105,12 +105,12 @@ impl DockerApi {
 
     /// Listens again for the containers of the agent's last run, and forgets those that are gone.
     /// `known`: all containers that carry our labels; awaited only if the last run had any.
-    pub async fn resume(self, known: impl Future<Output = BTreeMap<String, Asker>>) {
-        let Ok(place) = self.0.files.docker() else { return };
+    pub async fn resume(self, known: impl Future<Output = BTreeMap<String, Asker>>) -> Option<PathBuf> {
+        let place = self.0.files.docker().ok()?;
         let kept = || fs::read_dir(&place).into_iter().flatten().flatten();
         let kept: Vec<String> = kept().filter_map(|entry| entry.file_name().into_string().ok()).collect();
         if kept.is_empty() {
-            return;
+            return None;
         }
         let known = known.await;
         for container in kept.into_iter().filter(|container| !self.open().contains_key(container)) {
@@ -122,6 +122,7 @@ impl DockerApi {
                 tracing::error!(container, error, "its socket of the managers' Docker API is lost");
             }
         }
+        Some(place)
     }
 
     /// Connections go to this manager first. One that is cut off from the majority takes them too,

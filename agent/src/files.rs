@@ -370,7 +370,13 @@ mod tests {
         let place = tempfile::tempdir_in("/dev/shm").unwrap();
         let files = Files::new(Some(place.path()), NODE);
         let http = HttpPort { tls: Some(PortTls::of_secret("web")), ..HttpPort::default() };
-        let port = IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false };
+        let port = IngressPort {
+            published: 443,
+            target: 80,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        };
         let route = ServiceRoute {
             service: ServiceId(1),
             name: "web".into(),

@@ -105,6 +105,11 @@ impl Logs {
         self.carry(address, number, frames, searching).await;
     }
 
+    /// The engine, and which of its containers are ours.
+    pub fn engine(&self) -> (Engine, Ours) {
+        (self.engine.clone(), self.ours)
+    }
+
     /// Sends what the containers of tasks use, once or until the manager hangs up.
     pub async fn push_usage(self, address: String, number: u64, tasks: Vec<TaskId>, follow: bool) {
         let (sender, frames) = mpsc::channel(FRAMES);

@@ -24,6 +24,7 @@ mod identity;
 mod join;
 mod kept;
 mod leave;
+mod load;
 mod logs;
 mod memory;
 mod mesh;
@@ -71,12 +72,12 @@ fn start(cli: Cli) -> Result<()> {
         return watchdog::run(leases);
     }
     if let Command::Hold(asked) = &cli.command {
-        let step = engine::mounts::hold::step(
-            asked.source.as_deref(),
-            asked.inode.as_deref(),
-            &asked.at,
-            asked.no_links,
-        );
+        let (source, inode) = (asked.source.as_deref(), asked.inode.as_deref());
+        let step = match (asked.into, source) {
+            (Some(pid), Some(source)) => engine::mounts::hold::remount(source, pid, &asked.at),
+            (_, Some(source)) if asked.make => engine::mounts::hold::make_step(source, inode, &asked.at),
+            _ => engine::mounts::hold::step(source, inode, &asked.at, asked.no_links),
+        };
         return step.with_context(|| format!("{}", asked.at.display()));
     }
     if let Command::Man { dir } = &cli.command {

@@ -146,6 +146,7 @@ impl Daemon {
             engine_patience: ENGINE_PATIENCE,
         };
         let mesh = traffic::last_config(directory.path());
+        let frees_dns_port = mesh.as_ref().is_some_and(|last| last.frees_dns_port);
         let last_networks = mesh.as_ref().map(|last| last.table.networks.clone());
         let certificates = files.kept_certificates();
         let stored = Stored { mesh, files: files.kept(), certificates, ..stored };
@@ -180,7 +181,12 @@ impl Daemon {
             images: Some(Images::new(directory.path(), max_used)),
         };
         let engine = Engine::of_node(address, parts);
-        tokio::spawn(docker_api.clone().resume(engine.clone().askers(ours)));
+        let (resumed, of_sockets) = (docker_api.clone().resume(engine.clone().askers(ours)), engine.clone());
+        tokio::spawn(async move {
+            if let Some(sockets) = resumed.await {
+                of_sockets.remount_docker_api(ours, &sockets).await;
+            }
+        });
         let (memory, disk_failed) = Memory::start(ledger, sender.clone())?;
         let mut keepers = JoinSet::new();
         let (requests, heard) = mpsc::unbounded_channel();
@@ -193,10 +199,11 @@ impl Daemon {
             sender.clone(),
         );
         keepers.spawn(traffic);
+        networks.free_dns_port(frees_dns_port);
         let is_heir = last_networks.is_some();
         let (wanted, wanted_networks) = watch::channel(last_networks.unwrap_or_default());
         keepers.spawn(networks.clone().keep_routing(engine.clone()));
-        keepers.spawn(networks.keep(engine.clone(), wanted_networks, is_heir, sender.clone()));
+        keepers.spawn(networks.clone().keep(engine.clone(), wanted_networks, is_heir, sender.clone()));
         let store = kept::store(directory.path(), config.logs_mib);
         let (kept, wishes) = Keeper::new();
         keepers.spawn(kept::keep(engine.clone(), store.clone(), wishes));
@@ -232,7 +239,7 @@ impl Daemon {
         let execs = Execs::new((engine.clone(), ours), tls.clone(), sender.clone());
         let executor = Executor::new(
             Local { engine, memory, logs, kept, execs, docker_api, files, probes, clock },
-            Traffic { requests, networks: wanted },
+            Traffic { requests, networks: wanted, kept: networks },
             tls,
             sender,
             (addresses, news),

@@ -506,6 +506,7 @@ mod tests {
                 addresses: Vec::new(),
                 targets: Vec::new(),
                 hostname: String::new(),
+                ..Endpoint::default()
             };
             ServiceRoute {
                 service: ServiceId(service),

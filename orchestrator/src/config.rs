@@ -1,8 +1,9 @@
 //! `manager.toml`: what an administrator may set. Every key has a default; an unknown one is refused.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
+use declaration::text;
 use manager_core::Knobs;
 use rpc::tls::{MANAGER_PORT, with_port};
 use rustls_pki_types::ServerName;
@@ -16,7 +17,7 @@ use crate::{
 /// Sets `listen` in `manager.toml`. What an administrator has written there before stays.
 pub fn set_listen(dir: &DataDir, listen: &str) -> Result<()> {
     let path = dir.root().join("manager.toml");
-    let old = match fs::read_to_string(&path) {
+    let old = match text::read(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
         read => read.with_context(|| format!("cannot read {}", path.display()))?,
     };
@@ -75,13 +76,12 @@ impl FileConfig {
     /// Reads `manager.toml`, or the defaults when there is none.
     pub fn read(dir: &DataDir) -> Result<Self> {
         let path = dir.root().join("manager.toml");
-        let text = match fs::read_to_string(&path) {
+        let text = match text::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
-        let config: Self =
-            toml::from_str(&text).with_context(|| format!("{} is malformed", path.display()))?;
+        let config: Self = text::from_toml(&text).map_err(|why| anyhow!("{}: {why}", path.display()))?;
         config.check().with_context(|| format!("{} is not valid", path.display()))?;
         Ok(config)
     }
@@ -131,7 +131,18 @@ pub fn listen_for(address: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+
+    #[test]
+    fn a_file_from_windows_with_a_number_in_quotes_is_read() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("manager.toml"), "\u{feff}[raft]\r\ntick_ms = '20'\r\n").unwrap();
+        let dir = DataDir::new(root.path());
+        set_listen(&dir, "10.0.0.2:9").unwrap();
+        assert_eq!(FileConfig::read(&dir).unwrap().raft.tick_ms, Some(20));
+    }
 
     #[test]
     fn other_settings_outlive_a_new_place_to_listen() {

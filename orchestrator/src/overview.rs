@@ -582,6 +582,8 @@ mod tests {
             pins: BTreeMap::new(),
             rollout: None,
             releases: Vec::new(),
+            maintenance: false,
+            scaling_steps: Vec::new(),
             vacant: Vec::new(),
             job: Some(JobStatus::begin(
                 &JobPolicy::default(),

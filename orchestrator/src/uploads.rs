@@ -97,7 +97,7 @@ fn convert(name: &str, input: DeployStack) -> Result<(StackSpec, Vec<String>), I
     let stack = Upload::new(directory.as_deref(), all, variables).stack(name, profiles)?;
     stack.check_prune(prune)?;
     let remark = |Remark { path, verdict }: &Remark| match verdict {
-        Verdict::Honoured | Verdict::Refused(_) => None,
+        Verdict::Honoured | Verdict::NeedsGrant(_) | Verdict::Refused(_) => None,
         Verdict::Mapped(how) => Some(format!("{path}: {how}")),
         Verdict::Ignored(instead) => Some(format!("{path} has no effect: {instead}")),
     };

@@ -74,6 +74,7 @@ const ARROWS: [(&str, &[&str]); 30] = [
     (
         "agent",
         &[
+            "declaration",
             "model",
             "planted",
             "proto",

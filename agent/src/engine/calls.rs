@@ -88,10 +88,13 @@ impl Engine {
             EngineCall::Diagnose { container, diagnosis, attempt, runs_on } => {
                 self.diagnose(&container, &diagnosis, attempt, runs_on).await
             }
+            EngineCall::RunHooks { container, hooks, within, attempt } => {
+                self.run_hooks(&container, &hooks, within, attempt).await
+            }
             EngineCall::Inspect { container } => within(SHORT, self.examine(&container)).await,
             EngineCall::FindImage { images, binds } => within(SHORT, self.find(&images, binds)).await,
-            EngineCall::ResolveImage { image, registry, current } => {
-                self.resolve(&image, &registry, current).await.map(OpOutcome::Resolved)
+            EngineCall::ResolveImage { image, registry, current, login } => {
+                self.resolve(&image, &registry, current, login).await.map(OpOutcome::Resolved)
             }
         }
     }
@@ -207,21 +210,24 @@ impl Engine {
         self.are_mounted(request).await?;
         self.has_slot_data(request).await?;
         self.has_no_predecessor(request).await?;
+        self.make_directories(request).await?;
         let request = self.with_places(request).await?;
         // From here on something is held for the container, and a refusal has to let go of it.
         let made = async {
+            let with_subpaths = self.with_subpaths(&client, &request, &held_for(labels_of(&request))).await?;
+            let request = with_subpaths.as_ref().unwrap_or(&request);
             let is_alone = request.networks.is_empty() && !request.spec.security.network_host;
             let isolated =
                 if is_alone { self.isolated(&request.labels).await.map_err(creating)? } else { None };
             // On the default bridge and in the node's network the engine answers no names.
             if isolated.is_some() || !request.networks.is_empty() {
-                files.extend(self.resolver(&request).await?);
+                files.extend(self.resolver(request).await?);
             }
-            files.extend(self.docker_api(&request, &held_for(labels_of(&request)))?);
-            let mut body = create::body(&request, files, self.cpu_millis(), isolated);
+            files.extend(self.docker_api(request, &held_for(labels_of(request)))?);
+            let mut body = create::body(request, files, self.cpu_millis(), isolated);
             self.hand_over(&client, &request.devices, &mut body).await?;
             let create = async { client.create_container(Some(options), body).await.map_err(creating) };
-            self.with_complete_volumes(&request, create).await
+            self.with_complete_volumes(request, create).await
         };
         let created = match made.await {
             Ok(created) => {
@@ -297,7 +303,7 @@ impl Engine {
     /// The request with the places of this machine that its container is to get, held for it until it has started.
     async fn with_places(&self, request: &ContainerRequest) -> Result<ContainerRequest, EngineError> {
         let binds: Vec<&str> = request.spec.binds().collect();
-        if binds.is_empty() {
+        if binds.is_empty() && request.spec.mounts.iter().all(|mount| mount.subpath.is_empty()) {
             return Ok(request.clone());
         }
         let (engine, request) = (self.clone(), request.clone());
@@ -535,6 +541,7 @@ impl Engine {
         image: &str,
         default: &DefaultRegistry,
         current: bool,
+        given: Option<model::registry::Login>,
     ) -> Result<ImagePin, EngineError> {
         if image.contains("@sha256:") {
             return Ok(ImagePin::Digest(image.to_owned()));
@@ -555,7 +562,7 @@ impl Engine {
         let Some(name) = default.complete(image) else {
             return id.map(ImagePin::LocalId).ok_or_else(|| missing(&where_from(image)));
         };
-        let login = self.0.logins.of(&name);
+        let login = given.map_or_else(|| self.0.logins.of(&name), |login| Login::given(&name, login));
         let registry = RegistryOf { client: &client, login, repository: repository(&name) };
         let refused = |refusal: EngineError| EngineError {
             kind: EngineErrorKind::ImageMissing,

@@ -13,8 +13,8 @@ use agent_core::engine::{
 };
 use bollard::models::{
     ContainerCreateBody, DeviceMapping, EndpointSettings, HealthConfig, HostConfig, HostConfigLogConfig,
-    Mount as DockerMount, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig, NetworkingConfig,
-    PortBinding, PortMap, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
+    Mount as DockerMount, MountBindOptions, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+    NetworkingConfig, PortBinding, PortMap, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
 };
 
 use super::view;
@@ -29,6 +29,22 @@ use model::{
 
 /// Processes and threads where the spec says nothing: plenty for a Java server, an end to a fork bomb.
 const DEFAULT_PIDS: i64 = 4_096;
+/// Where a container has the volumes of which it may see only a subpath.
+pub(super) const MASKED_VOLUMES: &str = "/.orch-volumes";
+/// What engines before Docker 26 mask by default. A container's own list replaces theirs.
+const MASKED: [&str; 11] = [
+    "/proc/acpi",
+    "/proc/asound",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/devices/virtual/powercap",
+    "/sys/firmware",
+];
 /// The engine's word for the node's own namespace.
 const HOST: &str = "host";
 
@@ -97,6 +113,12 @@ fn host(request: &ContainerRequest, files: Vec<DockerMount>, cpu_millis: u64) ->
         // The same number: no swap beside it, so the limit is the limit.
         memory_swap: memory,
         nano_cpus: limit(nano_cpus(resources.cpu_limit_millis, cpu_millis)),
+        cpuset_cpus: Some(runtime.cpuset.clone()).filter(|cores| !cores.is_empty()),
+        masked_paths: spec
+            .mounts
+            .iter()
+            .any(|it| it.target.starts_with(MASKED_VOLUMES))
+            .then(|| MASKED.into_iter().chain([MASKED_VOLUMES]).map(str::to_owned).collect()),
         pids_limit: Some(if pids == 0 { DEFAULT_PIDS } else { pids }),
         ulimits: some(&spec.ulimits.iter().map(ulimit).collect::<Vec<_>>()),
         init: Some(spec.init),
@@ -204,7 +226,7 @@ fn ulimit(ulimit: &model::service::container::Ulimit) -> ResourcesUlimits {
 
 /// Who made a volume is on it, so that whoever removes the cluster finds it. The engine heeds that only when it makes the
 /// volume: one that was there before stays whose it was.
-fn made_by(labels: &BTreeMap<String, String>) -> MountVolumeOptions {
+pub(super) fn made_by(labels: &BTreeMap<String, String>) -> MountVolumeOptions {
     let ours = labels.iter().filter(|(key, _)| [CLUSTER, NODE].contains(&key.as_str()));
     MountVolumeOptions {
         labels: Some(ours.map(|(key, value)| (key.clone(), value.clone())).collect()),
@@ -233,16 +255,21 @@ fn mount(mount: &Mount, labels: &BTreeMap<String, String>) -> Option<DockerMount
         read_only: Some(mount.read_only),
         ..Default::default()
     };
+    let subpath = Some(mount.subpath.clone()).filter(|path| !path.is_empty());
     Some(match &mount.source {
         MountSource::DockerApi | MountSource::Tmpfs(_) => return None,
         // A bind of this kind, unlike `-v`, fails when its source does not exist, instead of making an empty one.
         MountSource::Bind(path) => {
-            DockerMount { typ: Some(MountType::BIND), source: Some(path.clone()), ..common }
+            let propagation =
+                mount.propagation.to_string().parse().ok().filter(|_| !mount.propagation.is_private());
+            let bind_options =
+                propagation.map(|mode| MountBindOptions { propagation: Some(mode), ..Default::default() });
+            DockerMount { typ: Some(MountType::BIND), source: Some(path.clone()), bind_options, ..common }
         }
         MountSource::Volume(name) => DockerMount {
             typ: Some(MountType::VOLUME),
             source: Some(name.clone()),
-            volume_options: Some(made_by(labels)),
+            volume_options: Some(MountVolumeOptions { subpath, ..made_by(labels) }),
             ..common
         },
         MountSource::Anonymous => {
@@ -256,6 +283,7 @@ fn mount(mount: &Mount, labels: &BTreeMap<String, String>) -> Option<DockerMount
                     name: Some(driver.clone()),
                     options: Some(options.clone().into_iter().collect()),
                 }),
+                subpath,
                 ..made_by(labels)
             }),
             ..common
@@ -282,7 +310,10 @@ fn port_bindings(ports: &[PortSpec]) -> PortMap {
     let mut bindings = PortMap::new();
     for port in ports {
         let host_port = (port.published > 0).then(|| port.published.to_string());
-        let binding = PortBinding { host_ip: None, host_port: Some(host_port.unwrap_or_default()) };
+        let binding = PortBinding {
+            host_ip: port.address.map(|address| address.to_string()),
+            host_port: Some(host_port.unwrap_or_default()),
+        };
         bindings.entry(port_key(port)).or_default().get_or_insert_default().push(binding);
     }
     bindings

@@ -1,6 +1,12 @@
 //! A container's socket of the managers' Docker API: its directory as a mount, and a link to it where the service wants it.
+//! Where no link can be written, the socket itself is mounted.
 
-use std::{collections::BTreeMap, io, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    time::Duration,
+};
 
 use agent_core::engine::{
     ContainerRequest, EngineError, EngineErrorKind,
@@ -45,16 +51,15 @@ impl Engine {
         };
         let directory = offered
             .map_err(|why| failed(format!("there is no socket of the managers' Docker API here: {why}")))?;
-        let mut targets: Vec<&str> = mounts
-            .into_iter()
-            .map(|mount| match request.spec.takes_link(&mount.target) {
-                true => DIRECTORY,
-                false => mount.target.rsplit_once('/').map_or("/", |(parent, _)| parent),
-            })
-            .collect();
-        targets.sort_unstable();
-        targets.dedup();
-        Ok(targets.into_iter().map(|target| create::file(&directory, target.to_owned())).collect())
+        let mount_for = |mount: &'_ Mount| match Path::new(&mount.target).parent() {
+            _ if request.spec.takes_link(&mount.target) => (directory.clone(), DIRECTORY.to_owned()),
+            Some(parent) if ContainerSpec::is_socket_directory(&mount.target) => {
+                (directory.clone(), parent.display().to_string())
+            }
+            _ => (directory.join(SOCKET), mount.target.clone()),
+        };
+        let mounts: BTreeSet<_> = mounts.into_iter().map(mount_for).collect();
+        Ok(mounts.into_iter().map(|(source, target)| create::file(&source, target)).collect())
     }
 
     /// Makes the links of a container that does not run yet.
@@ -68,6 +73,31 @@ impl Engine {
         let archive = links(&targets).map_err(|error| other(error.to_string()))?;
         let pieces = futures_util::stream::iter([Ok(Bytes::from(archive))]);
         self.write_archive(id, "/", pieces).await.map_err(other)
+    }
+
+    /// Gives running containers that mount the socket itself the one that this agent has opened. Theirs ended with the previous agent.
+    pub async fn remount_docker_api(&self, ours: Ours, sockets: &Path) {
+        let (Some(holds), Ok(client)) = (&self.0.holds, self.client().await) else { return };
+        let options = ListContainersOptionsBuilder::new().filters(&ours.filters()).build();
+        for summary in client.list_containers(Some(options)).await.unwrap_or_default() {
+            let mounts = summary.mounts.into_iter().flatten().filter_map(|it| it.source.zip(it.destination));
+            for (source, target) in mounts.filter(|(source, _)| {
+                Path::new(source).starts_with(sockets) && Path::new(source).ends_with(SOCKET)
+            }) {
+                let container = summary.id.as_deref().unwrap_or_default();
+                let state = client.inspect_container(container, None).await.ok().and_then(|it| it.state);
+                let Some(pid) = state.and_then(|state| u32::try_from(state.pid?).ok()).filter(|pid| *pid > 0)
+                else {
+                    continue;
+                };
+                let holds = holds.clone();
+                let remount =
+                    tokio::task::spawn_blocking(move || holds.remount(source.as_ref(), pid, target.as_ref()));
+                if let Ok(Err(error)) = remount.await {
+                    tracing::error!(container, %error, "the container has lost its socket of the Docker API; restart it");
+                }
+            }
+        }
     }
 
     /// Ends what a container had.
@@ -170,6 +200,8 @@ mod tests {
             read_only: false,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         let socket = mount(MountSource::DockerApi, "/var/run/docker.sock");
         let volume = mount(MountSource::Volume("data".into()), "/data");

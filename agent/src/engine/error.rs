@@ -24,7 +24,8 @@ pub enum Doing {
 
 // Messages quote names of images and containers, which have neither spaces nor capitals: phrases
 // that have some mean what they say.
-const PORT_TAKEN: [&str; 2] = ["port is already allocated", "address already in use"];
+const PORT_TAKEN: [&str; 3] =
+    ["port is already allocated", "address already in use", "bind: cannot assign requested address"];
 const MOUNT_MISSING: [&str; 2] =
     ["bind source path does not exist", "error while creating mount source path"];
 const INVALID: [&str; 5] = [

@@ -9,6 +9,7 @@ use bollard::{
     exec::{CreateExecOptions, StartExecOptions, StartExecResults},
 };
 use futures_util::StreamExt;
+use model::service::hook::LifecycleHook;
 use tokio::{runtime::Handle, time::sleep};
 
 use super::{
@@ -70,7 +71,14 @@ impl Engine {
     /// The container does not run, or the engine cannot be asked. A program that is not there ends with 126 or 127.
     pub async fn execute(&self, container: &str, command: &[String]) -> Result<Executed, EngineError> {
         let mut printed = Vec::new();
-        let code = self.run(container, command, false, &mut printed).await;
+        let code = self
+            .run(
+                container,
+                &LifecycleHook { command: command.to_vec(), ..LifecycleHook::default() },
+                false,
+                &mut printed,
+            )
+            .await;
         let code = code.map_err(|error| sorted(Doing::Use, &error))?;
         let output = view::line(&String::from_utf8_lossy(&printed)).unwrap_or_default();
         Ok(Executed { code, output })
@@ -81,7 +89,7 @@ impl Engine {
     pub(super) async fn run(
         &self,
         container: &str,
-        command: &[String],
+        program: &LifecycleHook,
         runs_on: bool,
         printed: &mut Vec<u8>,
     ) -> Result<i64, DockerError> {
@@ -89,7 +97,10 @@ impl Engine {
         let options = CreateExecOptions {
             attach_stdout: Some(true),
             attach_stderr: Some(true),
-            cmd: Some(command.to_vec()),
+            cmd: Some(program.command.clone()),
+            user: program.user.clone(),
+            working_dir: program.workdir.clone(),
+            env: Some(program.env.iter().map(|(name, value)| format!("{name}={value}")).collect()),
             ..CreateExecOptions::default()
         };
         let id = client.create_exec(container, options).await?.id;

@@ -247,12 +247,17 @@ impl Engine {
     }
 }
 
-/// The engine gives the `mtu` of its configuration to its default bridge alone. Where a site had to
-/// lower it, larger packets to other machines are lost. The usual one is not passed on: it would go
-/// before that of `default-network-opts`.
+/// Gives the network the MTU of the engine's configuration, which the engine applies to its default bridge alone, or else
+/// that of the node's link. Larger packets to other machines would be lost. The usual 1500 is not passed on: it would
+/// override `default-network-opts`.
 async fn create(client: &Docker, mut request: NetworkCreateRequest) -> Result<(), DockerError> {
     let default = named(client, "bridge").await.unwrap_or_default().pop();
-    if let Some(mtu) = default.and_then(|default| default.options?.remove(MTU)).filter(|mtu| mtu != "1500") {
+    let is_unusual = |mtu: &String| mtu != "1500";
+    let mtu = match default.and_then(|default| default.options?.remove(MTU)).filter(is_unusual) {
+        None => crate::network::link_mtu().await.map(|mtu| mtu.to_string()).filter(is_unusual),
+        configured => configured,
+    };
+    if let Some(mtu) = mtu {
         request.options.get_or_insert_default().insert(MTU.to_owned(), mtu);
     }
     client.create_network(request).await.map(drop)

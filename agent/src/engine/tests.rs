@@ -244,6 +244,8 @@ fn what_cannot_run_is_refused_by_kind() {
             read_only: true,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         let unbound = ContainerSpec { mounts: vec![bind], ..mimic() };
         let error = engine.call(make(31, unbound)).await.unwrap_err();
@@ -254,8 +256,15 @@ fn what_cannot_run_is_refused_by_kind() {
             let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
             let (name, driver) = (format!("orch-test-{}", std::process::id()), "local".into());
             let source = MountSource::Remote { name, driver, options };
-            let mount =
-                Mount { source, target: "/data".into(), read_only: true, cache: false, shared: false };
+            let mount = Mount {
+                source,
+                target: "/data".into(),
+                read_only: true,
+                cache: false,
+                shared: false,
+                subpath: String::new(),
+                propagation: Default::default(),
+            };
             ContainerSpec { mounts: vec![mount], ..mimic() }
         };
         create(&engine, 35, of_size("size=1m")).await;
@@ -265,7 +274,7 @@ fn what_cannot_run_is_refused_by_kind() {
         let id = create(&engine, 32, absent).await;
         assert_eq!(refused(&engine, EngineCall::Start { container: id }).await, EngineErrorKind::Invalid);
         let port = ContainerSpec {
-            ports: vec![PortSpec { target: 8080, published: 18_080, protocol: Protocol::Tcp }],
+            ports: vec![PortSpec { target: 8080, published: 18_080, protocol: Protocol::Tcp, address: None }],
             ..mimic()
         };
         let first = create(&engine, 33, port.clone()).await;
@@ -289,13 +298,14 @@ fn an_image_is_resolved_here_or_refused_with_what_the_registry_said() {
                 image: MIMIC_1.into(),
                 registry: DefaultRegistry::default(),
                 current: true,
+                login: None,
             })
             .await;
         let Ok(OpOutcome::Resolved(ImagePin::LocalId(id))) = local else { panic!("{local:?}") };
         assert!(id.starts_with("sha256:"), "{id}");
         let nowhere = "127.0.0.1:9/absent:1".to_owned();
         let registry = DefaultRegistry::Disabled;
-        let ask = EngineCall::ResolveImage { image: nowhere.clone(), registry, current: false };
+        let ask = EngineCall::ResolveImage { image: nowhere.clone(), registry, current: false, login: None };
         let unresolved = engine.call(ask).await.unwrap_err();
         assert!(unresolved.message.contains("127.0.0.1:9"), "{unresolved:?}");
         assert_eq!(
@@ -321,6 +331,8 @@ fn a_spec_reaches_the_engine_whole_with_what_is_always_set() {
                     read_only: false,
                     cache: false,
                     shared: false,
+                    subpath: String::new(),
+                    propagation: Default::default(),
                 },
                 Mount {
                     source: MountSource::Tmpfs(Tmpfs {
@@ -334,6 +346,8 @@ fn a_spec_reaches_the_engine_whole_with_what_is_always_set() {
                     read_only: false,
                     cache: false,
                     shared: false,
+                    subpath: String::new(),
+                    propagation: Default::default(),
                 },
             ],
             healthcheck: Some(Healthcheck { test: vec!["NONE".into()], ..Default::default() }),
@@ -760,7 +774,15 @@ async fn places_are_released_after_a_failed_create_if_the_engine_has_no_such_con
     let _listener = UnixListener::bind(&socket).unwrap();
     let holds = Holds::new(Files::new(Some(memory.path()), OURS.node), &socket);
     let (source, target) = (MountSource::Bind(data.path().to_str().unwrap().into()), "/data".into());
-    let mounts = vec![Mount { source, target, read_only: false, cache: false, shared: false }];
+    let mounts = vec![Mount {
+        source,
+        target,
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }];
     let mut spec = ContainerSpec { mounts, ..mimic() };
     spec.security.network_host = true;
     for (look, stays_held) in [(503, true), (404, false)] {

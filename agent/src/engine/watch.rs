@@ -161,6 +161,7 @@ struct Greeting {
     changes: stream::BoxStream<'static, Result<Told, DockerError>>,
     /// Volumes that come and go, whoever makes them.
     volumes: Messages,
+    images: Messages,
     /// Containers that run on without one of their networks.
     disconnected: stream::BoxStream<'static, ContainerChange>,
 }
@@ -188,11 +189,20 @@ impl Engine {
         product::judge_network(&info)
             .map_err(|message| EngineError { kind: EngineErrorKind::Unavailable, message })?;
         let listed = client.list_volumes(None::<ListVolumesOptions>).await.map_err(using)?;
-        let facts = EngineFacts { volumes: named(listed.volumes), ..facts(&client, &info) };
-        self.0.cpu_millis.store(facts.cpu_millis, Ordering::Relaxed);
+
         self.knows_root(info.docker_root_dir.as_deref());
         let mut store = info.driver_status.iter().flatten().flatten();
         self.0.has_snapshotter.store(store.any(|it| it == "io.containerd.snapshotter.v1"), Ordering::Relaxed);
+        let images = subscribe(
+            &client,
+            &info,
+            ("image", &["import", "load", "tag", "untag", "delete"]),
+            HashMap::new(),
+        );
+        let local_repositories = self.local_repositories().await.unwrap_or_default();
+        let facts =
+            EngineFacts { volumes: named(listed.volumes), local_repositories, ..facts(&client, &info) };
+        self.0.cpu_millis.store(facts.cpu_millis, Ordering::Relaxed);
         let has = |wanted: &str| info.security_options.iter().flatten().any(|option| option == wanted);
         self.0.remaps_users.store(has("name=userns"), Ordering::Relaxed);
         self.0.has_selinux.store(has("name=selinux"), Ordering::Relaxed);
@@ -232,7 +242,15 @@ impl Engine {
         let asked = client.clone();
         let settled = changes.map(move |message| settled(asked.clone(), message)).buffered(SETTLING);
         let has_live_restore = info.live_restore_enabled == Some(true);
-        Ok(Greeting { facts, containers, has_live_restore, changes: settled.boxed(), volumes, disconnected })
+        Ok(Greeting {
+            facts,
+            containers,
+            has_live_restore,
+            changes: settled.boxed(),
+            volumes,
+            images,
+            disconnected,
+        })
     }
 
     /// All containers that carry our labels, running or not.
@@ -325,6 +343,7 @@ fn facts(client: &Docker, info: &SystemInfo) -> EngineFacts {
         cpu_millis: positive(info.ncpu) * 1_000,
         memory: positive(info.mem_total),
         volumes: BTreeSet::new(),
+        local_repositories: BTreeSet::new(),
     }
 }
 
@@ -413,7 +432,7 @@ async fn relay(
     (kept, known): (&Keeper, &mut HashSet<String>),
     events: &mpsc::Sender<Event>,
 ) -> String {
-    let Greeting { facts, containers, has_live_restore, changes, volumes, disconnected } = greeting;
+    let Greeting { facts, containers, has_live_restore, changes, volumes, images, disconnected } = greeting;
     tracing::info!(version = %facts.version, api = %facts.api, containers = containers.len(), "the engine is ready");
     containers.iter().for_each(|container| kept.follow(&container.id));
     let adopted = containers.iter().filter(|_| has_live_restore).map(|it| it.id.clone()).collect();
@@ -423,14 +442,15 @@ async fn relay(
         return GONE.to_owned();
     }
     tokio::select! {
-        broken = relay_containers(engine, changes, kept, known, events) => broken,
-        () = engine.notice_unchecked(adopted, events).then(|()| future::pending()) => GONE.to_owned(),
-        () = relay_volumes(engine, volumes, events) => GONE.to_owned(),
-        // A break of the engine is for the containers' stream to tell.
-        () = disconnected.chain(stream::pending()).for_each(|change| async {
-            drop(events.send(Event::EngineChanged(change)).await);
-        }) => GONE.to_owned(),
-    }
+            broken = relay_containers(engine, changes, kept, known, events) => broken,
+            () = engine.notice_unchecked(adopted, events).then(|()| future::pending()) => GONE.to_owned(),
+            () = relay_volumes(engine, volumes, events) => GONE.to_owned(),
+    () = relay_repositories(engine, images, events) => GONE.to_owned(),
+            // A break of the engine is for the containers' stream to tell.
+            () = disconnected.chain(stream::pending()).for_each(|change| async {
+                drop(events.send(Event::EngineChanged(change)).await);
+            }) => GONE.to_owned(),
+        }
 }
 
 /// Managers place a replica where its volume is, also one that was made by hand or by a Swarm.
@@ -453,6 +473,19 @@ async fn relay_volumes(engine: &Engine, changes: Messages, events: &mpsc::Sender
                 }
             }
             Err(reason) => tracing::warn!(reason, "the engine does not list its volumes"),
+        }
+    }
+}
+
+/// Reports which images were loaded or built here. Returns when the agent is gone.
+async fn relay_repositories(engine: &Engine, changes: Messages, events: &mpsc::Sender<Event>) {
+    let changes = changes.take_while(|change| future::ready(change.is_ok())).chain(stream::pending());
+    let mut bursts = changes.ready_chunks(SETTLING);
+    while bursts.next().await.is_some() {
+        if let Some(names) = engine.local_repositories().await
+            && events.send(Event::EngineRepositories(names)).await.is_err()
+        {
+            return;
         }
     }
 }

@@ -12,8 +12,8 @@ use std::{
 };
 
 use mesh::reconnects::{Caller, Server};
-use mesh::{Table, table::Target};
-use model::id::TaskId;
+use mesh::{Table, peer_stream::Kind, table::Target};
+use model::{id::TaskId, service::container::Protocol};
 use rpc::admission::Admission;
 use rustix::net::sockopt;
 use tokio::{
@@ -26,7 +26,7 @@ use super::reconnects::Tracked;
 use super::{
     ports::{MAX_CONNECTIONS, place},
     proxy::ProxyState,
-    socket, tcp,
+    socket, tcp, udp,
 };
 
 /// Where redirected connections arrive, on all addresses.
@@ -51,12 +51,20 @@ impl Redirected {
         if self.0.is_some() {
             return Ok(());
         }
-        let (listener, held) =
-            proxy.sockets.listen(SocketAddr::from(([0, 0, 0, 0], PORT))).map_err(|error| {
-                format!("services cannot be reached by their addresses: port {PORT}: {error}")
-            })?;
+        let listen = || {
+            let (listener, held) = proxy.sockets.listen(SocketAddr::from(([0, 0, 0, 0], PORT)))?;
+            let (socket, also_held) =
+                proxy.sockets.listen_for_clients(Some([0, 0, 0, 0].into()), (PORT, Protocol::Udp))?;
+            let relaying = udp::serve(proxy, socket, udp::Entrance::Redirected, &udp::Limits::default())?;
+            let accepting = accept(proxy.clone(), listener);
+            std::io::Result::Ok(([held, also_held], accepting, relaying))
+        };
+        let (held, accepting, relaying) = listen().map_err(|error| {
+            format!("services cannot be reached by their addresses: port {PORT}: {error}")
+        })?;
         let stop = CancellationToken::new();
-        let (stopped, accepting) = (stop.clone(), accept(proxy.clone(), listener));
+        proxy.connections.spawn(stop.clone().run_until_cancelled_owned(relaying));
+        let stopped = stop.clone();
         proxy.connections.spawn(async move {
             let _held = held;
             stopped.run_until_cancelled(accepting).await
@@ -109,7 +117,8 @@ async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
     let own = proxy.table.load().calls_itself(*meant.ip(), source).cloned();
     if let Some(own) = own {
         if let Ok(backend) =
-            super::dial::open_local(&proxy, own.task, own.address, meant.port(), asker.ip()).await
+            super::dial::open_local(&proxy, own.task, own.address, meant.port(), asker.ip(), Kind::Service)
+                .await
         {
             tcp::join(socket, backend, &[], &()).await;
         }

@@ -11,7 +11,7 @@ use std::{
 use model::service::container::Protocol;
 use tokio::time::Instant;
 
-use super::sockets::Sockets;
+use super::sockets::{Binding, Sockets};
 use crate::host::ports::{Holder, holder};
 
 /// A program that is no service may restart too, and is back within this time.
@@ -26,7 +26,7 @@ pub struct Claims {
     file: PathBuf,
     /// Where ports are opened; `None`: on all addresses.
     address: Option<IpAddr>,
-    ports: BTreeMap<u16, Claim>,
+    ports: BTreeMap<Binding, Claim>,
 }
 
 #[derive(Debug)]
@@ -45,14 +45,16 @@ impl Claims {
         let claim = |line: &str| {
             let (port, name) = line.split_once(' ')?;
             let holder = Holder::Service(name.to_owned());
-            Some((port.parse().ok()?, Claim { holder, looked: now, free_since: None }))
+            let (number, protocol) =
+                port.strip_suffix("/udp").map_or((port, Protocol::Tcp), |number| (number, Protocol::Udp));
+            Some(((number.parse().ok()?, protocol), Claim { holder, looked: now, free_since: None }))
         };
         let ports = text.lines().filter_map(claim).collect();
         Self { file, address, ports }
     }
 
     /// Forgets ports that are published no more: whoever publishes one anew means it.
-    pub fn keep(&mut self, is_published: impl Fn(u16) -> bool) {
+    pub fn keep(&mut self, is_published: impl Fn(Binding) -> bool) {
         let known = self.ports.len();
         self.ports.retain(|port, _| is_published(*port));
         if self.ports.len() != known {
@@ -61,23 +63,23 @@ impl Claims {
     }
 
     /// A port could not be opened, because it is taken.
-    pub fn note(&mut self, port: u16) {
+    pub fn note(&mut self, port: Binding) {
         // Nobody: it was the port of an outgoing connection, or is free by now.
-        let Some(holder) = holder(port, Protocol::Tcp) else { return };
+        let Some(holder) = holder(port.0, port.1) else { return };
         let claim = Claim { holder, looked: Instant::now(), free_since: None };
         self.ports.insert(port, claim);
         self.save();
     }
 
     /// It is open.
-    pub fn forget(&mut self, port: u16) {
+    pub fn forget(&mut self, port: Binding) {
         if self.ports.remove(&port).is_some() {
             self.save();
         }
     }
 
     /// Whose a port is, if it is to be left to them.
-    pub fn holder(&mut self, port: u16) -> Option<String> {
+    pub fn holder(&mut self, port: Binding) -> Option<String> {
         let claim = self.ports.get(&port)?;
         let (is_free, now) = (Sockets::is_free(self.address, port), Instant::now());
         if !is_free && now.duration_since(claim.looked) > LOOK_AGAIN {
@@ -91,8 +93,9 @@ impl Claims {
     }
 
     fn save(&self) {
-        let services = self.ports.iter().filter_map(|(port, claim)| match &claim.holder {
-            Holder::Service(name) => Some(format!("{port} {name}\n")),
+        let services = self.ports.iter().filter_map(|((port, protocol), claim)| match &claim.holder {
+            Holder::Service(name) if protocol.is_tcp() => Some(format!("{port} {name}\n")),
+            Holder::Service(name) => Some(format!("{port}/udp {name}\n")),
             Holder::Passing(_) | Holder::Program(_) => None,
         });
         if let Err(error) = fs::write(&self.file, services.collect::<String>()) {
@@ -142,12 +145,16 @@ mod tests {
     fn a_service_is_known_after_a_reboot_until_its_port_is_published_no_more() {
         let place = tempfile::tempdir().unwrap();
         let mut claims = Claims::load(place.path(), None);
-        claims.ports.insert(22, claim(Holder::Service));
-        claims.ports.insert(8080, claim(Holder::Program));
+        claims.ports.insert((22, Protocol::Tcp), claim(Holder::Service));
+        claims.ports.insert((53, Protocol::Udp), claim(Holder::Service));
+        claims.ports.insert((8080, Protocol::Tcp), claim(Holder::Program));
         claims.save();
         let mut later = Claims::load(place.path(), None);
-        assert_eq!(later.ports.keys().copied().collect::<Vec<_>>(), [22]);
-        later.keep(|port| port != 22);
+        assert_eq!(
+            later.ports.keys().copied().collect::<Vec<_>>(),
+            [(22, Protocol::Tcp), (53, Protocol::Udp)]
+        );
+        later.keep(|_| false);
         assert!(Claims::load(place.path(), None).ports.is_empty());
     }
 }

@@ -140,11 +140,13 @@ impl ConfigApplier {
         drop(self.storage.flush());
         let table = self.proxy.table.load();
         let mut others = self.contradictions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        // First, since the resolver may have to leave port 53.
+        others.extend(self.names.reconcile(&table));
         let mut problems = self.http.certificates.reconcile(&table, &self.authority());
         problems.extend(self.ports.reconcile(&table));
         others.extend(self.hear_nodes().err());
         others.extend(self.proxy.peers.problem(&table));
-        others.extend(self.names.reconcile(&table));
+
         others.extend(self.redirected().reconcile(&self.proxy, &table).err());
         problems.extend(others.iter().map(|detail| message!(ProxyProblem { detail })));
         // Or its end has begun meanwhile, on another thread.

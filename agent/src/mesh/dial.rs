@@ -12,6 +12,7 @@ use std::{
 use mesh::{
     Table,
     balance::Failure,
+    peer_stream::Kind,
     table::{Reach, Replica},
 };
 use model::id::TaskId;
@@ -54,6 +55,8 @@ pub enum ConnGuard {
     Local(ConnPermit),
     /// The connection with the task's node.
     Remote(Arc<PeerConn>),
+    /// Nothing: the container was asked for by its address, and keeps the connection until it ends.
+    Direct,
 }
 
 impl ConnGuard {
@@ -66,7 +69,7 @@ impl ConnGuard {
     pub fn cut(&self) -> impl Future<Output = ()> + use<> {
         match self {
             Self::Local(permit) => Either::Left(permit.cut()),
-            Self::Remote(_) => Either::Right(std::future::pending()),
+            Self::Remote(_) | Self::Direct => Either::Right(std::future::pending()),
         }
     }
 }
@@ -108,14 +111,28 @@ pub async fn open(
     port: u16,
     client: SocketAddr,
 ) -> Result<Backend, Failure> {
-    match table.reach(replica, proxy.node) {
-        Some(Reach::Local(address)) => open_local(proxy, replica.task, address, port, client.ip()).await,
+    let open_as = async |kind| match table.reach(replica, proxy.node) {
+        Some(Reach::Local(address)) => {
+            open_local(proxy, replica.task, address, port, client.ip(), kind).await
+        }
         Some(Reach::Remote(node)) => {
-            let (stream, conn) = proxy.peers.open(node, replica.task, port, client).await?;
+            let (stream, conn) = proxy.peers.open(node, replica.task, port, client, kind).await?;
             stream.set_purpose(Purpose::Outbound(replica.service));
             Ok(Backend { transport: Transport::Peer(Box::new(stream)), guard: ConnGuard::Remote(conn) })
         }
         None => Err(Failure::Unreachable),
+    };
+    // A replica in rotation counts a direct connection too, so that it drains.
+    let mut kind = if replica.is_direct && !table.endpoints.contains(&replica.task) {
+        Kind::Direct
+    } else {
+        Kind::Service
+    };
+    loop {
+        match open_as(kind).await {
+            Err(Failure::Withdrawn) if replica.is_direct && kind == Kind::Service => kind = Kind::Direct,
+            opened => return opened,
+        }
     }
 }
 
@@ -130,8 +147,12 @@ pub async fn open_local(
     first: Ipv4Addr,
     port: u16,
     client: IpAddr,
+    kind: Kind,
 ) -> Result<Backend, Failure> {
-    let permit = proxy.gates.pass(task).ok_or(Failure::Withdrawn)?;
+    let guard = match kind {
+        Kind::Service => ConnGuard::Local(proxy.gates.pass(task).ok_or(Failure::Withdrawn)?),
+        Kind::Direct | Kind::Datagrams => ConnGuard::Direct,
+    };
     let address = proxy.table.load().address_beside(first, client).unwrap_or(first);
     let connect = async {
         match dial::connect((address, port)).await {
@@ -148,7 +169,7 @@ pub async fn open_local(
         Failure::Unreachable
     })?;
     socket::tune(&socket).map_err(|_| Failure::Unreachable)?;
-    Ok(Backend { transport: Transport::Socket(socket), guard: ConnGuard::Local(permit) })
+    Ok(Backend { transport: Transport::Socket(socket), guard })
 }
 
 /// Logs that a connection has failed for this node's limits: to everybody else it looks as if the

@@ -7,7 +7,7 @@
 //! Reading order: `process` (start and end), `handover`, `predecessor` and `successor` (from one
 //! process to the next), `control` (the agent), `cookies` (what clients keep), `proxy` (what all
 //! connections share), `ports` (listeners) and `claims` (who else has them),
-//! `workers` (threads), `tcp` and `http` (what a listener accepts), `dial`, `gate` and `duplex`
+//! `workers` (threads), `tcp`, `udp` and `http` (what a listener accepts), `dial`, `gate` and `duplex`
 //! (towards a container), `peers` (other nodes), `dns` (names), `addresses` (services by their own
 //! address), `reconnects` (dead connection pools), `access` (the log of requests),
 //! `user` (whose process it is).
@@ -37,6 +37,7 @@ mod splice;
 mod storage;
 mod successor;
 mod tcp;
+mod udp;
 mod user;
 mod workers;
 

@@ -1,7 +1,7 @@
 //! The listeners of published ports: those that the table names, and no others.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     io,
     net::{IpAddr, SocketAddr},
     path::Path,
@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Result;
 use mesh::{Table, table::Port};
-use model::{message, status::Message};
+use model::{message, service::container::Protocol, status::Message, traffic::rules::allows};
 use rpc::admission::{Admission, Place};
 use socket2::Socket;
 use tokio::{
@@ -25,7 +25,9 @@ use super::{
     claims::Claims,
     http::{self, Arrival, HttpState, secure},
     proxy::ProxyState,
-    socket, tcp,
+    socket,
+    sockets::Binding,
+    tcp, udp,
 };
 
 /// Connections of clients at a time, over all published ports. Each costs two descriptors and a few KiB.
@@ -41,13 +43,14 @@ pub struct Ports {
     proxy: Arc<ProxyState>,
     http: Arc<HttpState>,
     places: Admission,
+    flows: udp::Limits,
     address: Option<IpAddr>,
     open: Mutex<Open>,
 }
 
 #[derive(Debug)]
 struct Open {
-    ports: BTreeMap<u16, Listening>,
+    ports: BTreeMap<Binding, Listening>,
     /// Those of others.
     claims: Claims,
 }
@@ -55,7 +58,8 @@ struct Open {
 /// Dropping it closes the listener; accepted connections go on.
 #[derive(Debug)]
 struct Listening {
-    socket: Socket,
+    /// `None` for UDP.
+    socket: Option<Socket>,
     stop: CancellationToken,
 }
 
@@ -68,33 +72,45 @@ impl Ports {
         directory: &Path,
     ) -> Self {
         let open = Mutex::new(Open { ports: BTreeMap::new(), claims: Claims::load(directory, address) });
-        Self { proxy, http, places: Admission::new(MAX_CONNECTIONS), address, open }
+        Self {
+            proxy,
+            http,
+            places: Admission::new(MAX_CONNECTIONS),
+            flows: udp::Limits::default(),
+            address,
+            open,
+        }
     }
 
     /// Opens and closes listeners until they are those of the table; says which cannot be opened.
     pub fn reconcile(&self, table: &Table) -> Vec<Message> {
         let mut open = self.lock();
         let Open { ports, claims } = &mut *open;
-        ports.retain(|port, _| table.ports.contains_key(port));
-        claims.keep(|port| table.ports.contains_key(&port));
+        let tcp = table.ports.keys().map(|port| (*port, Protocol::Tcp));
+        let wanted: BTreeSet<Binding> =
+            tcp.chain(table.udp_ports.keys().map(|port| (*port, Protocol::Udp))).collect();
+        ports.retain(|port, _| wanted.contains(port));
+        claims.keep(|port| wanted.contains(&port));
         let mut problems = Vec::new();
-        for port in table.ports.keys().copied().filter(|port| !ports.contains_key(port)).collect::<Vec<_>>() {
-            match self.open(port, claims) {
-                Ok(listening) => drop(ports.insert(port, listening)),
-                Err(why) => problems.push(message!(PortNotOpened { port, detail: why })),
+        for binding @ (port, protocol) in wanted {
+            let Entry::Vacant(entry) = ports.entry(binding) else { continue };
+            match self.open(binding, claims) {
+                Ok(listening) => drop(entry.insert(listening)),
+                Err(why) if protocol.is_tcp() => problems.push(message!(PortNotOpened { port, detail: why })),
+                Err(why) => problems.push(message!(PortNotOpened { port, detail: format!("UDP: {why}") })),
             }
         }
         // Not only when it is opened: a port keeps its socket when it gets another protocol.
-        for (port, listening) in ports {
+        for (port, listener) in ports.iter().filter_map(|((port, _), it)| Some((port, it.socket.as_ref()?))) {
             let is_http = matches!(table.ports.get(port), Some(Port::Http(_)));
-            if let Err(error) = socket::defer_accept(&listening.socket, is_http) {
+            if let Err(error) = socket::defer_accept(listener, is_http) {
                 tracing::debug!(port, %error, "TCP_DEFER_ACCEPT stays as it is");
             }
         }
         problems
     }
 
-    fn open(&self, port: u16, claims: &mut Claims) -> Result<Listening, String> {
+    fn open(&self, port: Binding, claims: &mut Claims) -> Result<Listening, String> {
         if let Some(whose) = claims.holder(port) {
             return Err(whose);
         }
@@ -116,10 +132,19 @@ impl Ports {
         self.lock().ports.clear();
     }
 
-    fn listen(&self, port: u16) -> Result<Listening> {
-        let (listener, held) = self.proxy.sockets.listen_for_clients(self.address, port)?;
+    fn listen(&self, (port, protocol): Binding) -> Result<Listening> {
+        let (listener, held) = self.proxy.sockets.listen_for_clients(self.address, (port, protocol))?;
+        let mut listening = Listening { socket: None, stop: CancellationToken::new() };
+        if protocol == Protocol::Udp {
+            let relaying = udp::serve(&self.proxy, listener, udp::Entrance::Published(port), &self.flows)?;
+            let stopped = listening.stop.clone();
+            self.proxy.connections.spawn(async move {
+                let _held = held;
+                stopped.run_until_cancelled(relaying).await;
+            });
+            return Ok(listening);
+        }
         socket::tune_listener(&listener)?;
-        let listening = Listening { socket: listener, stop: CancellationToken::new() };
         let shared = Shared {
             proxy: self.proxy.clone(),
             http: self.http.clone(),
@@ -130,12 +155,13 @@ impl Ports {
         let held = Arc::new(held);
         self.proxy.workers.spawn_on_each(|| {
             let (held, stopped) = (held.clone(), listening.stop.clone());
-            let accepting = accept(shared.clone(), listening.socket.try_clone()?);
+            let accepting = accept(shared.clone(), listener.try_clone()?);
             Ok(self.proxy.connections.track_future(async move {
                 let _held = held;
                 stopped.run_until_cancelled(accepting).await;
             }))
         })?;
+        listening.socket = Some(listener);
         Ok(listening)
     }
 
@@ -203,6 +229,7 @@ async fn serve(shared: Shared, client: TcpStream, address: SocketAddr, place: Pl
     let Shared { proxy, http, acceptor, port, .. } = shared;
     // A table is not held for as long as a connection lives.
     let understood = proxy.table.load().ports.get(&port).map(|port| match port {
+        Port::Tcp(route) if !allows(&route.allow, address.ip()) => Understood::Denied,
         Port::Tcp(route) => Understood::AsBytes { proxy_protocol: route.proxy_protocol },
         Port::Http(routes) => Understood::AsHttp { secure: !routes.certificates.is_empty() },
     });
@@ -219,6 +246,7 @@ async fn serve(shared: Shared, client: TcpStream, address: SocketAddr, place: Pl
                 Box::pin(http::serve(arrival, client)).await;
             }
         }
+        Some(Understood::Denied) => socket::abort(&client),
         // It was closed while the client waited.
         None => {}
     }
@@ -228,4 +256,5 @@ async fn serve(shared: Shared, client: TcpStream, address: SocketAddr, place: Pl
 enum Understood {
     AsBytes { proxy_protocol: bool },
     AsHttp { secure: bool },
+    Denied,
 }

@@ -214,6 +214,7 @@ async fn try_again(applier: &ConfigApplier) {
         sleep(TRY_AGAIN).await;
         applier.reconcile();
         applier.http.pools.sweep();
+        applier.http.rate_limiter().sweep(applier.proxy.clock.now());
     }
 }
 

@@ -191,7 +191,7 @@ impl ProxyState {
     ) -> Result<Backend, Failure> {
         let opened = dial::open(self, table, replica, port, client).await?;
         // It may have left while we dialled; from the moment that this was acknowledged it gets nothing new.
-        if !self.table.load().endpoints.contains(&replica.task) {
+        if !replica.is_direct && !self.table.load().endpoints.contains(&replica.task) {
             return Err(Failure::Withdrawn);
         }
         Ok(opened)

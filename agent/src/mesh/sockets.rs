@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use model::service::container;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use tokio::net::TcpListener;
@@ -32,6 +33,15 @@ pub enum Kind {
     Datagram,
 }
 
+/// A port with its protocol.
+pub type Binding = (u16, container::Protocol);
+
+impl From<container::Protocol> for Kind {
+    fn from(protocol: container::Protocol) -> Self {
+        if protocol.is_tcp() { Self::Stream } else { Self::Datagram }
+    }
+}
+
 /// Whether this machine must have a socket's address already.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Address {
@@ -50,7 +60,7 @@ pub struct Sockets(Arc<Mutex<State>>);
 struct State {
     inherited: BTreeMap<Key, OwnedFd>,
     /// Ports of what was taken over and not used, and when the former process has closed them.
-    left: Option<(BTreeSet<u16>, Instant)>,
+    left: Option<(BTreeSet<(Kind, u16)>, Instant)>,
     open: BTreeMap<Key, (u64, OwnedFd)>,
     made: u64,
 }
@@ -65,8 +75,12 @@ impl Sockets {
     ///
     /// # Errors
     /// The port is taken or not allowed.
-    pub fn listen_for_clients(&self, address: Option<IpAddr>, port: u16) -> io::Result<(Socket, Held)> {
-        let listen = |address: IpAddr| self.open((Kind::Stream, (address, port).into()), Address::Present);
+    pub fn listen_for_clients(
+        &self,
+        address: Option<IpAddr>,
+        (port, protocol): Binding,
+    ) -> io::Result<(Socket, Held)> {
+        let listen = |address: IpAddr| self.open((protocol.into(), (address, port).into()), Address::Present);
         match address.map_or_else(|| listen(Ipv6Addr::UNSPECIFIED.into()), listen) {
             Err(error) if address.is_none() && is_without_ipv6(&error) => {
                 listen(Ipv4Addr::UNSPECIFIED.into())
@@ -77,8 +91,8 @@ impl Sockets {
 
     /// Whether a port could be listened on. Nobody is kept from it by the question: a socket that is bound and does not listen gives way to
     /// one that does.
-    pub fn is_free(address: Option<IpAddr>, port: u16) -> bool {
-        let free = |address: IpAddr| bound((Kind::Stream, (address, port).into()), Address::Present);
+    pub fn is_free(address: Option<IpAddr>, (port, protocol): Binding) -> bool {
+        let free = |address: IpAddr| bound((protocol.into(), (address, port).into()), Address::Present);
         match address.map_or_else(|| free(Ipv6Addr::UNSPECIFIED.into()), free) {
             Err(error) if address.is_none() && is_without_ipv6(&error) => {
                 free(Ipv4Addr::UNSPECIFIED.into()).is_ok()
@@ -109,10 +123,11 @@ impl Sockets {
         self.lock().inherited.extend(sockets);
     }
 
-    /// Whether the former process may still listen on a port, at an address that is not used here.
-    pub fn was_left(&self, port: u16, now: Instant) -> bool {
-        let state = self.lock();
+    /// Whether this process or the former one may still listen on a port, at an address that is no longer wanted.
+    pub fn was_left(&self, (port, protocol): Binding, now: Instant) -> bool {
+        let (state, port) = (self.lock(), (protocol.into(), port));
         state.inherited_ports().contains(&port)
+            || state.open.keys().any(|(kind, address)| (*kind, address.port()) == port)
             || state.left.as_ref().is_some_and(|(ports, closed)| now < *closed && ports.contains(&port))
     }
 
@@ -148,9 +163,8 @@ impl Sockets {
 }
 
 impl State {
-    fn inherited_ports(&self) -> BTreeSet<u16> {
-        let streams = self.inherited.keys().filter(|(kind, _)| *kind == Kind::Stream);
-        streams.map(|(_, address)| address.port()).collect()
+    fn inherited_ports(&self) -> BTreeSet<(Kind, u16)> {
+        self.inherited.keys().map(|(kind, address)| (*kind, address.port())).collect()
     }
 }
 
@@ -204,11 +218,14 @@ mod tests {
     fn a_port_counts_as_left_until_the_former_process_has_had_time_to_close_it() {
         let (former, sockets, begun) = (Sockets::default(), Sockets::default(), Instant::now());
         let port = ::tests::port::free();
-        let _listening = former.listen_for_clients(None, port).unwrap();
+        let _listening = former.listen_for_clients(None, (port, container::Protocol::Tcp)).unwrap();
         sockets.inherit(former.copies().unwrap());
-        assert!(sockets.was_left(port, begun));
+        assert!(sockets.was_left((port, container::Protocol::Tcp), begun));
         sockets.drop_unused();
-        assert!(sockets.was_left(port, begun) && !sockets.was_left(port + 1, begun));
-        assert!(!sockets.was_left(port, Instant::now() + FORMER_CLOSES));
+        assert!(
+            sockets.was_left((port, container::Protocol::Tcp), begun)
+                && !sockets.was_left((port, container::Protocol::Udp), begun)
+        );
+        assert!(!sockets.was_left((port, container::Protocol::Tcp), Instant::now() + FORMER_CLOSES));
     }
 }

@@ -73,7 +73,12 @@ pub async fn reach(
     let (mut tried, mut failed, began) = (Vec::new(), 0, Instant::now());
     let (mut table, mut is_outdated) = (proxy.table.load_full(), false);
     while failed < MAX_TRIES && tried.len() < MAX_REFUSALS {
-        let (service, target) = find(&table)?;
+        let Some((service, target)) = find(&table) else {
+            // A container may know of another node's replica a moment before this proxy does.
+            (!is_declared).then_some(())?;
+            table = proxy.newer(&table, began + NEWER).await?;
+            continue;
+        };
         let counted = if is_declared { target.declared } else { OTHER_PORTS };
         let Some((replica, ticket)) = proxy.choose(&service, counted, &tried, None, None) else {
             // A replica's own node hears of an exchange before this one.

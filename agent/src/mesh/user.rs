@@ -218,7 +218,13 @@ mod tests {
                 service: ServiceId(1),
                 name: "web".into(),
                 addresses: Vec::new(),
-                ports: vec![IngressPort { published: 443, target: 80, http, proxy_protocol: false }],
+                ports: vec![IngressPort {
+                    published: 443,
+                    target: 80,
+                    http,
+                    proxy_protocol: false,
+                    ..IngressPort::default()
+                }],
                 endpoints: Vec::new(),
                 ..ServiceRoute::default()
             });

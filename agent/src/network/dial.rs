@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr};
 use model::traffic::route::VIRTUAL_PORT;
 use nix::{libc, setsockopt_impl, sockopt_impl, sys::socket::setsockopt};
 use socket2::{Domain, Socket, Type};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 
 sockopt_impl!(
     /// Leaves the choice of the local port to `connect`, which can share one among destinations.
@@ -30,6 +30,17 @@ pub async fn connect(container: impl Into<SocketAddr>) -> io::Result<TcpStream> 
     setsockopt(&socket, BindAddressNoPort, &true)?;
     socket.bind(gateway(container)?)?;
     socket.connect(container).await
+}
+
+/// The same for UDP.
+///
+/// # Errors
+/// The container has no route, or no port is free.
+pub fn connect_udp(container: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind(gateway(container)?)?;
+    socket.connect(container)?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
 }
 
 /// Asks the kernel, which needs no privilege: a routing rule leads UDP port [`VIRTUAL_PORT`] to the

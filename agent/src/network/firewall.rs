@@ -6,11 +6,11 @@ use super::rules;
 /// A single packet may be between its two counters when they are read.
 const ENOUGH: u64 = 2;
 
-/// Whether the firewall closes the node's ports for names (UDP) and for services (TCP) to
+/// Whether the firewall closes the node's ports for names and for services to
 /// containers. While no container tries one, the last finding stays.
 #[derive(Debug, Default)]
 pub struct Firewall {
-    is_closed: [bool; 2],
+    is_closed: [bool; 3],
 }
 
 impl Firewall {
@@ -18,8 +18,8 @@ impl Firewall {
     pub fn note(&mut self, table: &str) {
         let count = |rest: &str| rest.split(' ').next()?.parse::<u64>().ok();
         let counts: Vec<u64> = table.split("counter packets ").skip(1).filter_map(count).collect();
-        let [udp, tcp, udp_passed, tcp_passed] = counts[..] else { return };
-        let packets = [(udp, udp_passed), (tcp, tcp_passed)];
+        let [dns, tcp, udp, dns_passed, tcp_passed, udp_passed] = counts[..] else { return };
+        let packets = [(dns, dns_passed), (tcp, tcp_passed), (udp, udp_passed)];
         for (is_closed, (came, passed)) in self.is_closed.iter_mut().zip(packets) {
             *is_closed = passed == 0 && (*is_closed || came >= ENOUGH);
         }
@@ -27,15 +27,14 @@ impl Firewall {
 
     /// What the admin is told.
     pub fn problem(&self) -> Option<String> {
-        let ports = match self.is_closed {
-            [false, false] => return None,
-            [true, false] => "UDP port 53",
-            [false, true] => "TCP port 7422",
-            [true, true] => "UDP port 53 and TCP port 7422",
-        };
-        Some(format!(
-            "its firewall keeps containers from services: allow input to {ports} from the bridges or*"
-        ))
+        let ports = ["UDP port 53", "TCP port 7422", "UDP port 7422"].into_iter().zip(self.is_closed);
+        let ports: Vec<&str> = ports.filter(|(_, is_closed)| *is_closed).map(|(port, _)| port).collect();
+        (!ports.is_empty()).then(|| {
+            format!(
+                "its firewall keeps containers from services: allow input to {} from the bridges or*",
+                ports.join(" and ")
+            )
+        })
     }
 }
 
@@ -114,11 +113,12 @@ mod tests {
             firewall.note(&counts.iter().map(rule).collect::<String>());
             firewall.problem().unwrap_or_default()
         };
-        assert_eq!(after(&[9, 1, 3, 0]), "");
-        assert!(after(&[2, 2, 0, 0]).contains("to UDP port 53 and TCP port 7422 from"));
-        assert!(after(&[1, 0, 1, 0]).contains("to TCP port 7422 from"));
+        assert_eq!(after(&[9, 1, 0, 3, 0, 0]), "");
+        assert!(after(&[2, 2, 0, 0, 0, 0]).contains("to UDP port 53 and TCP port 7422 from"));
+        assert!(after(&[1, 0, 0, 1, 0, 0]).contains("to TCP port 7422 from"));
         // The table was flushed.
         assert!(after(&[]).contains("to TCP port 7422 from"));
-        assert_eq!(after(&[0, 1, 0, 1]), "");
+        assert!(after(&[0, 1, 2, 0, 1, 0]).contains("to UDP port 7422 from"));
+        assert_eq!(after(&[0, 0, 1, 0, 0, 1]), "");
     }
 }

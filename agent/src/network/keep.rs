@@ -1,6 +1,6 @@
 //! The node's networks in its kernel and its engine: made, mended and removed.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use agent_core::event::{Event, Part};
 use model::{
@@ -74,9 +74,14 @@ impl Networks {
             return outcome;
         }
         outcome.and(
-            rules::replace(self.0.ours.node, self.0.mesh_port, made.values())
-                .await
-                .map_err(NetworkError::from),
+            rules::replace(
+                self.0.ours.node,
+                self.0.mesh_port,
+                self.0.frees_dns_port.load(Ordering::Relaxed),
+                made.values(),
+            )
+            .await
+            .map_err(NetworkError::from),
         )
     }
 

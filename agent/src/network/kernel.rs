@@ -237,6 +237,23 @@ fn changeable_address(name: &str) -> Option<Vec<u8>> {
     bytes.iter().any(|byte| *byte != 0).then_some(bytes)
 }
 
+/// The smallest MTU of the links over which this machine reaches others.
+pub async fn link_mtu() -> Option<u32> {
+    let routes = Kernel::open().ok()?.all_routes().await.ok()?;
+    let main = routes.iter().filter(|route| route.header.table == RouteHeader::RT_TABLE_MAIN);
+    let links = main.flat_map(|route| &route.attributes).filter_map(|attribute| match attribute {
+        RouteAttribute::Oif(index) => name(*index),
+        _ => None,
+    });
+    let is_for_containers = |link: &str| {
+        link.starts_with("docker") || link.starts_with("br-") || super::plan::is_bridge_name(link)
+    };
+    let mtu = |link: String| {
+        std::fs::read_to_string(format!("/sys/class/net/{link}/mtu")).ok()?.trim().parse().ok()
+    };
+    links.filter(|link| link != "lo" && !is_for_containers(link)).filter_map(mtu).min()
+}
+
 /// A route that does not lead to our own bridge. Those of other tables than the main one, as VPNs
 /// have them, count only until the bridge is there: they must not stop a network that works.
 fn foreign(route: &RouteMessage, bridge: u32) -> Option<(Ipv4Addr, u8)> {

@@ -2,7 +2,7 @@
 //! is missing of them is made again.
 //!
 //! Containers get addresses of the node's own /24 in the network's /16. All other addresses of the /16 (the virtual ones of services,
-//! the other nodes' containers) are local to the host on its bridge: it answers for them, and TCP to them is redirected to the mesh,
+//! the other nodes' containers) are local to the host on its bridge: it answers for them, and TCP and UDP to them are redirected to the mesh,
 //! which finds out whom they mean. Nothing leaves the host on that bridge, and nothing of the engine's own rules is touched: they
 //! are in tables that the engine replaces as it likes, ours are in one of their own, replaced as a whole.
 //!
@@ -28,13 +28,17 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use model::{id::NetworkId, service::runtime::Runtime, traffic::route::NetworkRoute};
 use tokio::sync::Mutex;
 
 use crate::ours::Ours;
+pub use kernel::link_mtu;
 use routing::Routing;
 
 /// Why a network could not be created.
@@ -83,6 +87,8 @@ struct Inner {
     routing: Routing,
     /// Where this node is dialled; 0: nowhere.
     mesh_port: u16,
+    /// See [`MeshConfig::frees_dns_port`](mesh::control::MeshConfig::frees_dns_port).
+    frees_dns_port: AtomicBool,
     /// Made, or being made: one at a time.
     made: Mutex<BTreeMap<NetworkId, NetworkRoute>>,
 }
@@ -95,8 +101,14 @@ impl Networks {
             directory: agent.to_owned(),
             routing: Routing::new(had_proxy),
             mesh_port,
+            frees_dns_port: AtomicBool::default(),
             made: Mutex::default(),
         }))
+    }
+
+    /// Sets whether the packet rules lead DNS queries to the resolver's other port. Returns whether that changes them.
+    pub fn free_dns_port(&self, frees: bool) -> bool {
+        self.0.frees_dns_port.swap(frees, Ordering::Relaxed) != frees
     }
 
     pub fn routing(&self) -> &Routing {

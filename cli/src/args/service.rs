@@ -41,6 +41,14 @@ pub enum ServiceCommand {
         /// Name, id, or the beginning of an id
         service: String,
     },
+    /// Show a maintenance page on a service's HTTP ports, or end that; the replicas keep running
+    Maintenance {
+        /// Name, id, or the beginning of an id
+        service: String,
+        /// Whether the page is shown
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+    },
     /// Print logs of a service or a task
     Logs(Logs),
     /// Stop and forget services

@@ -17,6 +17,9 @@ pub enum StackCommand {
         /// Remove services, networks, secrets and configs that the files do not declare any more; never a volume
         #[arg(long)]
         prune: bool,
+        /// Let nodes pull the images with this machine's `docker login`, which is kept as a secret of the stack
+        #[arg(long)]
+        with_registry_auth: bool,
         /// How to wait.
         #[command(flatten)]
         wait: WaitFlags,
@@ -44,6 +47,12 @@ pub enum StackCommand {
         /// Keys that mean here what they mean to Compose as well
         #[arg(long, short)]
         all: bool,
+    },
+    /// Print Compose files as one, with variables filled in; needs no cluster
+    Config {
+        /// The files.
+        #[command(flatten)]
+        files: ComposeFiles,
     },
     /// List stacks
     Ls(ListFlags),

@@ -317,23 +317,39 @@ pub fn mode(mode: Mode) -> &'static str {
     }
 }
 
-/// `80:8080/http, 5432:5432/tcp, host 53:53/udp`: those of the ingress nodes first.
+/// `80:8080/http, 5000-5099:5000-5099/udp, host 53:53/udp`: those of the ingress nodes first.
 pub fn published(spec: &ServiceSpec) -> String {
-    let shared = spec.ports.iter().map(ingress_port);
-    let own = spec.template.container.ports.iter().map(|port| match port.published {
-        0 => format!("host {}/{}", port.target, port.protocol),
-        published => format!("host {published}:{}/{}", port.target, port.protocol),
+    let shared = spec.ports.iter().map(|port| (String::new(), port.published, port.target, how_served(port)));
+    let own = spec.template.container.ports.iter().map(|port| {
+        let place = port.address.map_or("host ".to_owned(), |address| format!("host {address}:"));
+        (place, port.published, port.target, port.protocol.to_string())
     });
-    shared.chain(own).collect::<Vec<_>>().join(", ")
+    let ports: Vec<_> = shared.chain(own).collect();
+    let follows = |a: u16, b: u16| a.checked_add(1) == Some(b);
+    let ranges = ports.chunk_by(|a, b| {
+        (&a.0, &a.3) == (&b.0, &b.3)
+            && (follows(a.1, b.1) || (a.1, b.1) == (0, 0))
+            && (follows(a.2, b.2) || a.2 == b.2)
+    });
+    let texts = ranges.map(|range| {
+        let (place, published, target, how) = &range[0];
+        let (_, last_published, last_target, _) = range[range.len() - 1];
+        let span =
+            |first: u16, last: u16| if first == last { first.to_string() } else { format!("{first}-{last}") };
+        match published {
+            0 => format!("{place}{}/{how}", span(*target, last_target)),
+            _ => format!("{place}{}:{}/{how}", span(*published, last_published), span(*target, last_target)),
+        }
+    });
+    texts.collect::<Vec<_>>().join(", ")
 }
 
-fn ingress_port(port: &IngressPort) -> String {
-    let how = match &port.http {
-        Some(http) if http.tls.is_some() => "https",
-        Some(_) => "http",
-        None => "tcp",
-    };
-    format!("{}:{}/{how}", port.published, port.target)
+fn how_served(port: &IngressPort) -> String {
+    match &port.http {
+        Some(http) if http.tls.is_some() => "https".to_owned(),
+        Some(_) => "http".to_owned(),
+        None => port.protocol.to_string(),
+    }
 }
 
 /// `network ls`
@@ -389,7 +405,13 @@ pub fn endpoints(view: &EndpointsView) -> String {
             format!(", {hosts}, path {}{sticky}{}", http.path, redirect.unwrap_or_default())
         });
         let nodes = if nodes.is_empty() { "no node that is up".to_owned() } else { nodes.join(", ") };
-        lines.push(format!("port     {}{} on {nodes}", ingress_port(port), http.unwrap_or_default()));
+        lines.push(format!(
+            "port     {}:{}/{}{} on {nodes}",
+            port.published,
+            port.target,
+            how_served(port),
+            http.unwrap_or_default()
+        ));
     }
     for (network, address) in &view.addresses {
         lines.push(format!("address  {address} as \"{}\" in network {network}", view.service));

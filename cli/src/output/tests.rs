@@ -30,7 +30,7 @@ fn services_show_how_many_are_healthy_and_what_is_unusual() {
         let mut spec = ServiceSpec { name: name.into(), mode: Mode::Replicated(3), ..ServiceSpec::default() };
         spec.template.container.image = "ispyb:1.2".into();
         spec.template.container.ports =
-            vec![PortSpec { target: 80, published: 8080, protocol: Protocol::Tcp }];
+            vec![PortSpec { target: 80, published: 8080, protocol: Protocol::Tcp, address: None }];
         let service = Service {
             id: ServiceId(1),
             generation: Generation(1),
@@ -41,6 +41,8 @@ fn services_show_how_many_are_healthy_and_what_is_unusual() {
             pins: BTreeMap::new(),
             rollout: None,
             releases: Vec::new(),
+            maintenance: false,
+            scaling_steps: Vec::new(),
             vacant: Vec::new(),
             job: None,
             created: NOW,

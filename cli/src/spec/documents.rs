@@ -3,10 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use declaration::Problems;
+use declaration::{
+    Problems,
+    text::{json_error, toml_tree},
+};
 use serde::Serialize;
 use serde_json::{Map, Value};
-use spec_flags::{Local, file::read_text, without_excerpt, yaml};
+use spec_flags::{Local, file::read_text, yaml};
 
 use crate::exit::Failure;
 
@@ -33,7 +36,7 @@ impl Document {
         let Value::Object(mut fields) = tree else { return Err("a declaration has fields".into()) };
         let mut take = |field: &str| match fields.remove(field) {
             Some(Value::String(text)) if !text.is_empty() => Ok(text),
-            Some(other) if !other.is_null() => {
+            Some(other) if !other.is_null() && !other.is_string() => {
                 Err(format!("{field}: {other} is no text; put quotes around it"))
             }
             _ => Err(format!("{field} is missing")),
@@ -123,24 +126,19 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
     let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
     // JSON is YAML, but for its errors.
     let trees: Vec<Value> = if is_toml {
-        vec![toml::from_str(text).map_err(|error| format!("is no TOML: {}", without_excerpt(error)))?]
+        vec![toml_tree(text)?]
     } else if text.trim_start().starts_with('{') {
+        yaml::check(text)?;
         serde_json::Deserializer::from_str(text)
             .into_iter()
             .collect::<Result<_, _>>()
-            .or_else(|error| from_yaml(text).map_err(|_| format!("is no JSON: {error}")))?
+            .or_else(|error| from_yaml(text).map_err(|_| json_error(text, &error)))?
     } else {
-        match from_yaml(text) {
+        match yaml::check(text).and_then(|()| from_yaml(text)) {
             Ok(trees) if trees.iter().all(Value::is_object) => trees,
-            wrong => match toml::from_str(text) {
-                Ok(tree) => vec![tree],
-                Err(_) => {
-                    return Err(wrong.map_or_else(
-                        |error| format!("is no YAML: {error}"),
-                        |_| "is neither YAML, JSON nor TOML with fields".into(),
-                    ));
-                }
-            },
+            wrong => vec![toml_tree(text).map_err(|_| {
+                wrong.err().unwrap_or_else(|| "is neither YAML, JSON nor TOML with fields".into())
+            })?],
         }
     };
     let apart = |mut tree: Value| match tree["items"].take() {
@@ -172,13 +170,8 @@ fn from_yaml(text: &str) -> Result<Vec<Value>, String> {
         // As in YAML 1.2: `0X1F` is a text.
         lowercase_radix_prefixes_only: true,
     };
-    // The tag may be a password that lacks its quotes.
-    let without_tag = |error: String| match error.split_once("unsupported tag") {
-        Some((place, _)) => format!("{place}a tag (!) means nothing here; put quotes around a text"),
-        None => error,
-    };
     serde_saphyr::from_multiple_with_options(&yaml::respell(text, yaml::with_all_digits), options)
-        .map_err(|error| without_tag(yaml::without_values(&error)))
+        .map_err(|error| yaml::without_values(text, &error))
 }
 
 /// Declarations as one YAML text.
@@ -208,6 +201,21 @@ mod tests {
         {
             let error = parse(Path::new(file), text).unwrap_err();
             assert!(error.contains("line ") && !error.contains("pa55"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_doubled_key_and_a_no_break_space_are_named_in_every_format() {
+        for (file, text, says) in [
+            ("a.yaml", "value: pa55\nvalue: pa55\n", "line 2: value is there twice"),
+            ("a.json", "{\"value\": \"pa55\",\n\"value\": \"pa55\"}", "line 2: value is there twice"),
+            ("a.toml", "value = 'pa55'\nvalue = 'pa55'\n", "line 2: value is there twice"),
+            ("a.yaml", "env:\n  PW:\u{a0}pa55\n", "line 2: column 6 has a no-break"),
+            ("a.json", "{\n\"value\":\u{a0}\"pa55\"}", "line 2: column 9 has a no-break"),
+            ("a.toml", "\nvalue =\u{a0}'pa55'\n", "line 2: column 8 has a no-break"),
+        ] {
+            let error = parse(Path::new(file), text).unwrap_err();
+            assert!(error.starts_with(says) && !error.contains("pa55"), "{file}: {error}");
         }
     }
 

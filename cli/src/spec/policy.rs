@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use declaration::{Problems, find_unknown, prune};
+use declaration::{Problems, find_unknown, prune, typed::from_tree};
 use model::{
     policy::{BindGrant, PolicySpec, Quota, Selector},
     service::security::capability_name,
@@ -147,7 +147,7 @@ fn parse(text: &str) -> Result<PolicySpec, Failure> {
     read_sizes(&mut tree, &mut problems);
     each_alone(&tree, &mut problems);
     problems.finish(())?;
-    serde_json::from_value(tree).map_err(|error| Failure::invalid(error.to_string()))
+    from_tree(tree).map_err(|error| Failure::invalid(error.to_string()))
 }
 
 fn read_sizes(tree: &mut Value, problems: &mut Problems) {
@@ -180,13 +180,13 @@ fn each_alone(tree: &Value, problems: &mut Problems) {
             fields.into_iter().map(part).collect()
         };
         for (path, part) in parts {
-            match serde_json::from_value::<PolicySpec>(part.clone()) {
-                Err(error) => problems.add(&path, error.to_string()),
+            match from_tree::<PolicySpec>(part.clone()) {
+                Err(error) => problems.add(&path, error.inner()),
                 Ok(mut spec) => {
                     // Zeros are left out of it, and known all the same.
                     spec.quota =
                         Quota { services: 1, replicas: 1, memory: 1, devices: 1, connections: 1, state: 1 };
-                    let read = |tree: Value| serde_json::from_value::<PolicySpec>(tree).map(|it| plain(&it));
+                    let read = |tree: Value| from_tree::<PolicySpec>(tree).map(|it| plain(&it));
                     find_unknown(&part, &plain(&spec), &read, &mut String::new(), problems);
                 }
             }

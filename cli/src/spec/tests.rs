@@ -769,12 +769,15 @@ fn what_is_typed_as_for_docker_is_understood_or_warned_of() {
     assert_eq!(spec.template.placement.constraints[0].value, "x86_64");
     let line = ["--publish-rm", "published=80,target=8080", "--host", "b=[2001:db8::2]"];
     let (changed, warnings) = updated(&spec, &line).unwrap();
-    assert_eq!((changed.ports.len(), changed.template.container.ports.len()), (0, 1));
+    assert_eq!((changed.ports.len(), changed.template.container.ports.len()), (1, 0));
     assert_eq!(warnings, ["--host gives the whole list, so this is gone: a"]);
     assert_eq!(changed.template.container.runtime.hosts["b"], "2001:db8::2");
     let [a, b] = ["a", "b"].map(|host| format!("published=81,target=8080,http,host={host}.example"));
     let (routed, _) = updated(&changed, &["--publish-add", &a, "--publish-add", &b]).unwrap();
-    assert_eq!(updated(&routed, &["--publish-rm", &a]).unwrap().0.ports, routed.ports[1..]);
+    assert_eq!(
+        updated(&routed, &["--publish-rm", &a]).unwrap().0.ports,
+        [routed.ports[0].clone(), routed.ports[2].clone()]
+    );
 
     let late = |line: &str| {
         let matches = <Cli as clap::CommandFactory>::command().try_get_matches_from(line.split(' '));

@@ -40,6 +40,8 @@ fn service(replicas: u32) -> Service {
         created: ClusterTime(1),
         updated: ClusterTime(1),
         removing: false,
+        maintenance: false,
+        scaling_steps: Vec::new(),
     }
 }
 
@@ -582,7 +584,15 @@ fn a_rebalance_says_why_a_replica_has_stayed() {
 fn a_removal_names_the_volume_for_which_a_replica_waits_since_its_node_was_removed() {
     let (mut db, mut ran) = (service(1), stopping(1, 1));
     let source = MountSource::Volume("rows".into());
-    let mount = Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false };
+    let mount = Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    };
     Arc::make_mut(&mut db.spec).template.container.mounts.push(mount);
     ran.observed.container = "c1".into();
     let tasks = vec![ran, Task { node: None, ..task(2, 1, 2, TaskState::Pending) }];

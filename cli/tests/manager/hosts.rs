@@ -441,6 +441,8 @@ async fn maintain_warns_of_a_failover_and_ends_after_one_to_a_backup() {
         read_only: false,
         cache: false,
         shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
     });
     let row = ServiceRow {
         service,

@@ -25,7 +25,15 @@ use crate::{
 
 fn data() -> Mount {
     let source = MountSource::Volume("data".into());
-    Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }
+    Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }
 }
 
 /// Node h1 has volume data, which a replica of service ispyb there writes to.

@@ -49,6 +49,8 @@ pub fn service(generation: u64) -> Service {
         pins: BTreeMap::new(),
         rollout: None,
         releases: Vec::new(),
+        maintenance: false,
+        scaling_steps: Vec::new(),
         vacant: Vec::new(),
         job: None,
         created: ClusterTime(1),

@@ -96,6 +96,13 @@ pub enum Action {
         /// Go on, instead of saying it once.
         follow: bool,
     },
+    /// Measure the load of replicas. Answered by `LoadMeasured`, unless the engine or the proxy is silent.
+    MeasureLoad {
+        /// This node's tasks whose CPU time is wanted.
+        cpu: Vec<TaskId>,
+        /// The tasks whose requests in flight are wanted.
+        requests: Vec<TaskId>,
+    },
     /// Open a stream of its own to the manager of this connection and run a command there, for as long as it is open.
     OpenExec {
         /// The session it was asked in.

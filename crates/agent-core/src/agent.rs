@@ -196,6 +196,10 @@ impl Agent {
                     self.refresh_facts();
                 }
             }
+            Event::EngineRepositories(names) => {
+                self.engine.lists_repositories(names);
+                self.refresh_facts();
+            }
             Event::EngineDown { reason } => self.engine_down(reason, now),
             Event::EngineListed { containers } => self.engine_listed(containers, now),
             Event::EngineChanged(change) => self.engine_changed(change, now),
@@ -211,6 +215,7 @@ impl Agent {
             Event::MeshApplied { version } => self.mesh_applied(version),
             Event::MeshSaw(seen) => self.mesh_saw(seen),
             Event::MeshDisconnected(found) => self.mesh_disconnected(found),
+            Event::LoadMeasured(samples) => self.load_measured(samples),
             Event::MeshCounted { span, services } => self.mesh_counted(span, services),
             Event::MeshDrained { task } => self.mesh_drained(task),
             Event::Probed { probe, answer } => self.probed(probe, Some(answer), now),

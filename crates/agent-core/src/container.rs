@@ -24,6 +24,15 @@ pub(crate) enum Phase {
     Ended,
 }
 
+/// How far a container's `post_start` hooks are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PostStart {
+    Pending,
+    /// They have succeeded, or there are none.
+    Done,
+    Failed(Message),
+}
+
 /// One container of the task.
 #[derive(Debug)]
 pub(crate) struct Container {
@@ -61,6 +70,9 @@ pub(crate) struct Container {
     pub unfit: bool,
     /// It was asked what it does, before that.
     pub diagnosed: bool,
+    pub post_start: PostStart,
+    /// Its `pre_stop` hooks have begun.
+    pub pre_stopped: bool,
     /// When its remedy last began.
     pub remedied: Option<Instant>,
     /// It was told that it stands by, or takes requests; `None`: nobody knows.
@@ -120,6 +132,8 @@ impl Container {
             is_unseen: false,
             unfit: false,
             diagnosed: false,
+            post_start: PostStart::Done,
+            pre_stopped: false,
             remedied: None,
             told_standby: Some(false),
             hook_failure: Message::NONE,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mesh::control::Disconnected;
+use model::service::autoscale::LoadSample;
 use model::{
     id::TaskId,
     node::{
@@ -47,6 +48,8 @@ pub enum Event {
     EngineVolumes(BTreeSet<String>),
     /// Those of them that have a directory, options or a driver.
     EngineVolumesWithOptions(BTreeSet<String>),
+    /// See [`Facts::local_repositories`](model::node::Facts::local_repositories).
+    EngineRepositories(BTreeSet<String>),
     /// The engine is not reachable, or its event stream broke. Nothing is known of the containers any more.
     EngineDown {
         /// Why.
@@ -85,6 +88,8 @@ pub enum Event {
     },
     /// What the mesh saw of replicas that are new or failed it, when that has changed; counted since it began.
     MeshSaw(Vec<Seen>),
+    /// The answer to `MeasureLoad`.
+    LoadMeasured(Vec<LoadSample>),
     /// All containers that have not replaced their broken connections, when that has changed.
     MeshDisconnected(Vec<Disconnected>),
     /// Requests that the mesh took for services.
@@ -214,4 +219,6 @@ pub struct EngineFacts {
     pub memory: u64,
     /// Its named volumes, at most [`MAX_VOLUMES`](model::node::MAX_VOLUMES).
     pub volumes: BTreeSet<String>,
+    /// See [`Facts::local_repositories`](model::node::Facts::local_repositories).
+    pub local_repositories: BTreeSet<String>,
 }

@@ -4,7 +4,6 @@ use model::{
     cluster::restore::{Checkpoint, RunningTask},
     id::TaskId,
     node::session::{AgentMessage, Assignment, AssignmentSet, Fence, ManagerMessage, PROTOCOL, TaskReport},
-    registry::DefaultRegistry,
     service::{
         container::Mount,
         task::{DesiredState, Observed, TaskState},
@@ -140,8 +139,9 @@ impl Agent {
             ManagerMessage::Assign(set) => self.assign(set, now),
             ManagerMessage::Routes(change) => self.route(*change),
             ManagerMessage::Managers(managers) => self.learn(managers),
-            ManagerMessage::ResolveImage { image, registry, current } => {
-                self.resolve_image(connection, image, registry, current);
+            ManagerMessage::ResolveImage { image, registry, current, login } => {
+                let call = EngineCall::ResolveImage { image: image.clone(), registry, current, login };
+                self.resolve_image(connection, image, call);
             }
             ManagerMessage::PullGranted { pull, login, from } => {
                 self.pull_granted(pull, Given { login, from })
@@ -162,6 +162,9 @@ impl Agent {
             }
             ManagerMessage::OpenStats { stream, tasks, follow } => {
                 self.actions.push_back(Action::OpenStats { connection, stream, tasks, follow });
+            }
+            ManagerMessage::MeasureLoad { cpu, requests } => {
+                self.actions.push_back(Action::MeasureLoad { cpu, requests })
             }
             ManagerMessage::OpenExec { stream, task, exec } => {
                 let container = match exec.work.is_in_previous() {
@@ -317,9 +320,8 @@ impl Agent {
         }
     }
 
-    fn resolve_image(&mut self, connection: u64, image: String, registry: DefaultRegistry, current: bool) {
+    fn resolve_image(&mut self, connection: u64, image: String, call: EngineCall) {
         self.next_op += 1;
-        let call = EngineCall::ResolveImage { image: image.clone(), registry, current };
         self.ops.insert(self.next_op, Owner::ResolveImage { connection, image });
         self.actions.push_back(Action::Engine { op: self.next_op, call });
     }

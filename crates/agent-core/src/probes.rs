@@ -23,7 +23,7 @@ use planted::Bug;
 use crate::{
     action::Action,
     agent::Agent,
-    container::{Container, Phase},
+    container::{Container, Phase, PostStart},
     engine::{CheckResult, MAX_CHECK_OUTPUT, exit::seconds},
     task::Task,
 };
@@ -210,6 +210,11 @@ impl Container {
     }
 
     fn judged(&self) -> (Health, Message) {
+        match &self.post_start {
+            PostStart::Done => {}
+            PostStart::Pending => return (Health::Starting, message!(RunsPostStart)),
+            PostStart::Failed(why) => return (Health::Unhealthy, why.clone()),
+        }
         // Until then the deadline of its start counts, not the few failures that the engine allows.
         if self.health == Health::Unhealthy && self.has_started() {
             return (Health::Unhealthy, unfit_because(&self.check));
@@ -263,7 +268,8 @@ impl Container {
     /// Whether its start-up probe has succeeded, as far as anybody knows: one that an agent found running may have begun long ago.
     pub(crate) fn has_started(&self) -> bool {
         let startup = self.probing.as_ref().and_then(|probing| probing.track(Kind::Startup));
-        self.was_ready || startup.is_none_or(|track| track.verdict == Some(true))
+        self.post_start == PostStart::Done
+            && (self.was_ready || startup.is_none_or(|track| track.verdict == Some(true)))
     }
 }
 

@@ -22,14 +22,13 @@ use model::{
 use planted::Bug;
 
 use crate::{
-    container::{Container, Phase},
+    container::{Container, Phase, PostStart},
     engine::{
         AttemptId, ContainerRequest, EngineCall,
         labels::{Labels, container_name},
     },
     prepare::Image,
     pulls::Given,
-    slot_data::default_hostname,
     task::{Call, Task},
     traffic::Traffic,
 };
@@ -95,12 +94,19 @@ fn run(task: &Task, now: Instant) -> Step {
             if container.readers > 0 {
                 return tidy(task, now);
             }
+            if container.post_start == PostStart::Pending {
+                return paused(task, Call::PostStart { container: id.clone() }, now);
+            }
             if is_unexplained(container) {
                 return Step::Do(Call::Examine { container: id.clone() });
             }
             if container.fitness().0 == Health::Unhealthy && task.restarts_unfit() {
                 let ask = task.diagnosis().is_some() && !container.diagnosed;
-                let call = if ask { Call::Diagnose { container: id.clone() } } else { stop(id, container) };
+                let call = if ask {
+                    Call::Diagnose { container: id.clone() }
+                } else {
+                    stop_with_hooks(task, id, container)
+                };
                 paused(task, call, now)
             } else {
                 let step = switch(task, id, container, now).or_else(|| remedy(task, id, container, now));
@@ -194,7 +200,8 @@ fn due(task: &Task, call: Call, now: Instant) -> Step {
 fn wind_down(task: &Task, now: Instant) -> Step {
     if let Some((id, container)) = task.containers.iter().find(|(_, c)| c.phase == Phase::Running) {
         let ask = task.is_diagnosed_at_stop(id) && !container.diagnosed;
-        let call = if ask { Call::Diagnose { container: id.clone() } } else { stop(id, container) };
+        let call =
+            if ask { Call::Diagnose { container: id.clone() } } else { stop_with_hooks(task, id, container) };
         return paused(task, call, now);
     }
     match tidy(task, now) {
@@ -216,6 +223,16 @@ fn tidy(task: &Task, now: Instant) -> Step {
         Some((_, c)) if task.is_wanted() && c.remove_at > now => Step::Wait(c.remove_at),
         Some((id, _)) => paused(task, Call::Remove { container: id.clone() }, now),
         None => Step::Idle,
+    }
+}
+
+/// A container without a lease must end at once, so its hooks are left out.
+fn stop_with_hooks(task: &Task, id: &str, container: &Container) -> Call {
+    let has_hooks = task.spec().is_some_and(|spec| !spec.pre_stop.is_empty());
+    if has_hooks && !container.pre_stopped && !(task.leaving && task.lease().is_some()) {
+        Call::PreStop { container: id.to_owned() }
+    } else {
+        stop(id, container)
     }
 }
 
@@ -281,6 +298,19 @@ pub(crate) fn engine_call(
             attempt: attempt(task, task.attempt),
             runs_on: true,
         },
+        Call::PostStart { container } | Call::PreStop { container } => {
+            let spec = &assignment().container;
+            let (hooks, within) = match call {
+                Call::PostStart { .. } => (spec.post_start.clone(), spec.probes.start_deadline()),
+                _ => (spec.pre_stop.clone(), spec.stop_grace()),
+            };
+            EngineCall::RunHooks {
+                container: container.clone(),
+                hooks,
+                within,
+                attempt: attempt(task, task.attempt),
+            }
+        }
         Call::Look { container } | Call::Examine { container } => {
             EngineCall::Inspect { container: container.clone() }
         }
@@ -307,10 +337,12 @@ fn request(task: &Task, cluster: ClusterId, traffic: &Traffic) -> ContainerReque
     let Assignment { service_name: service, slot, node_name, node, .. } = assignment;
     let facts = TaskFacts { service, slot: *slot, task: task.id, node_name, node: *node };
     let fill = |text: &String| facts.fill(text);
+    let is_named = assignment.is_replica && !spec.security.network_host;
+    let generated = || is_named.then(|| facts.generated_hostname(assignment.data.overlaps));
     ContainerRequest {
         name: container_name(assignment, task.attempt),
         image: task.prepare.image(assignment),
-        hostname: spec.hostname.as_ref().map(fill).or_else(|| default_hostname(assignment)),
+        hostname: spec.hostname.as_ref().map(fill).or_else(generated),
         env: spec.env.iter().map(|(key, value)| (key.clone(), fill(value))).collect(),
         labels: Labels::of(cluster, assignment, task.attempt).render(assignment),
         files: spec.has_files().then_some(task.id),

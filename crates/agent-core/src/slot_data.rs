@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 
 use model::{
-    hash::Fnv,
     node::session::Assignment,
     service::{
         container::ContainerSpec,
@@ -100,40 +99,4 @@ impl Task {
 
 fn is_cache(spec: &ContainerSpec, target: &str) -> bool {
     spec.mount_at(target).is_some_and(|mount| mount.cache)
-}
-
-/// The host name of a replica that declares none. Programs such as RabbitMQ file their data under
-/// that name, so it must never change for a slot. It looks like Docker's own, and so hides no
-/// service's name from the container.
-pub(crate) fn default_hostname(assignment: &Assignment) -> Option<String> {
-    if !assignment.is_replica || assignment.container.security.network_host {
-        return None;
-    }
-    let mut hash = Fnv::new();
-    hash.write(format!("{}/{}", assignment.service_name, assignment.slot).as_bytes());
-    if assignment.data.overlaps {
-        hash.write_u64(assignment.task.0);
-    }
-    Some(format!("{:012x}", hash.finish_mixed() >> 16))
-}
-
-#[cfg(test)]
-mod tests {
-    use model::service::Slot;
-
-    use super::*;
-    use crate::testing::assignment;
-
-    #[test]
-    fn a_slot_keeps_its_host_name_and_overlapping_tasks_have_their_own() {
-        let name = |task, slot, overlaps| {
-            let (slot, data) = (Slot::Replica(slot), SlotData { overlaps, ..SlotData::default() });
-            let service_name = "queue".to_owned();
-            default_hostname(&Assignment { is_replica: true, service_name, slot, data, ..assignment(task) })
-        };
-        assert_eq!(name(1, 1, false).as_deref(), Some("05e716204dd3"), "stored data is filed under it");
-        assert_eq!(name(1, 1, false), name(2, 1, false));
-        assert_ne!(name(1, 1, false), name(1, 2, false));
-        assert_ne!(name(1, 1, true), name(2, 1, true));
-    }
 }

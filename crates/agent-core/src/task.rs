@@ -22,7 +22,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::data_changes::Scans;
 use crate::{
-    container::{Container, Phase},
+    container::{Container, Phase, PostStart},
     engine::{Cause, ContainerStatus, ContainerView, UnseenStop, exit},
     prepare::Prepare,
     restart,
@@ -79,6 +79,12 @@ pub(crate) enum Call {
     Switch {
         container: String,
         to_standby: bool,
+    },
+    PostStart {
+        container: String,
+    },
+    PreStop {
+        container: String,
     },
     /// A look for the cause only: its probes go on.
     Examine {
@@ -380,6 +386,12 @@ impl Task {
         if is_new && matches!(view.status, ContainerStatus::Running { .. }) {
             (container.adopted, container.told_standby) = (true, None);
             container.was_ready = self.starting != view.id;
+            // The previous agent may not have finished them.
+            if !container.was_ready
+                && self.assignment.as_ref().is_some_and(|it| !it.container.post_start.is_empty())
+            {
+                container.post_start = PostStart::Pending;
+            }
             if self.stopping == view.id {
                 container.signalled = Some(context.now);
             }
@@ -745,7 +757,7 @@ impl Task {
     fn note_start(&mut self, container: &str, health: Health) {
         let known = self.containers.get(container);
         let is_checked = || {
-            self.spec().is_some_and(|spec| !spec.probes.is_empty())
+            self.spec().is_some_and(|spec| !spec.probes.is_empty() || !spec.post_start.is_empty())
                 || known.is_some_and(|it| it.listening.is_some())
         };
         let is_first = known.is_some_and(|container| !container.was_ready);
@@ -760,7 +772,7 @@ impl Task {
         for container in self.containers.values_mut().filter(goes_on) {
             (container.cause, container.examined) = (None, false);
             if is_left_alone {
-                (container.unfit, container.diagnosed) = (false, false);
+                (container.unfit, container.diagnosed, container.pre_stopped) = (false, false, false);
             }
         }
     }

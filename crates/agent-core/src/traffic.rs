@@ -6,12 +6,16 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
-use mesh::control::{LocalTask, MeshConfig};
+use mesh::{
+    control::{LocalTask, MeshConfig},
+    names::DNS_PORT,
+};
 use model::{
     cluster::sealed::Clear,
     id::{NodeId, ServiceId, TaskId},
     node::session::{AgentMessage, Assignment, RouteChange, Seen},
     service::{
+        autoscale::LoadSample,
         container::ContainerSpec,
         task::{DesiredState, Health},
     },
@@ -91,12 +95,15 @@ pub(crate) struct Traffic {
     problems: BTreeMap<Part, Vec<Message>>,
     /// Containers that have not replaced their broken connections.
     disconnected: Vec<Disconnected>,
+    /// See [`MeshConfig::frees_dns_port`].
+    frees_dns_port: bool,
 }
 
 impl Traffic {
     pub(crate) fn new(mut before: Option<MeshConfig>, listen: Option<String>) -> Self {
         let table = before.as_mut().map(|it| std::mem::take(&mut it.table)).unwrap_or_default();
         Self {
+            frees_dns_port: before.as_ref().is_some_and(|it| it.frees_dns_port),
             before,
             version: table.version,
             ingress: table.ingress,
@@ -270,6 +277,12 @@ impl Agent {
         }
     }
 
+    pub(crate) fn load_measured(&mut self, samples: Vec<LoadSample>) {
+        if self.session.open().is_some() {
+            self.tell(AgentMessage::Load(samples));
+        }
+    }
+
     pub(crate) fn mesh_disconnected(&mut self, found: Vec<Disconnected>) {
         self.dirty.extend(found.iter().chain(&self.traffic.disconnected).map(|it| it.task));
         self.traffic.disconnected = found;
@@ -336,10 +349,14 @@ impl Agent {
             stacks.extend_from_slice(&before.stacks);
         }
         let locals = self.locals();
+        let leaving = self.leaving(&locals);
+        if !self.traffic.frees_dns_port && self.needs_dns_port() {
+            (self.traffic.frees_dns_port, self.traffic.changed) = (true, true);
+        }
         let traffic = &mut self.traffic;
         if !traffic.changed
             && traffic.given.as_ref().is_some_and(|given| {
-                (&given.locals, &given.members) == (&locals, &members)
+                (&given.locals, &given.leaving, &given.members) == (&locals, &leaving, &members)
                     && (&given.resolvers, &given.stacks) == (&resolvers, &stacks)
             })
         {
@@ -357,12 +374,34 @@ impl Agent {
             members,
             resolvers,
             stacks,
+            leaving,
+            frees_dns_port: traffic.frees_dns_port,
         };
         traffic.changed = false;
         if traffic.given.as_ref() != Some(&config) {
             traffic.given = Some(config.clone());
             self.actions.push_back(Action::Mesh(Box::new(config)));
         }
+    }
+
+    /// Whether a service may listen on this node's port 53.
+    fn needs_dns_port(&self) -> bool {
+        let traffic = &self.traffic;
+        let routes = traffic.services.values().filter(|_| traffic.ingress && traffic.changed);
+        let on_host = |spec: &ContainerSpec| {
+            spec.security.network_host || spec.ports.iter().any(|port| port.published == DNS_PORT)
+        };
+        routes.flat_map(|route| &route.ports).any(|port| port.published == DNS_PORT)
+            || self.tasks.values().filter_map(Task::spec).any(on_host)
+    }
+
+    /// The running containers in networks whose tasks are not among the `locals`.
+    fn leaving(&self, locals: &[LocalTask]) -> Vec<LocalTask> {
+        let is_leaving = |task: &&Task| {
+            task.spec().is_some_and(|spec| !spec.networks.is_empty())
+                && locals.binary_search_by_key(&task.id, |it| it.task).is_err()
+        };
+        self.tasks.values().filter(is_leaving).filter_map(|task| local(task, |_| true)).collect()
     }
 
     /// The addresses of running containers, each with what `of` finds in its declaration.
@@ -398,20 +437,21 @@ impl Agent {
             if let Some(local) = before.find(|local| local.task == *id) {
                 return Some(local.clone());
             }
-            let (_, container) = task.current().filter(|(_, container)| container.phase == Phase::Running)?;
-            let unready = !self.traffic.in_session
-                && !task.awaits_probes()
-                && !matches!(container.fitness().0, Health::None | Health::Healthy);
-            Some(LocalTask {
-                task: *id,
-                service: task.service,
-                address: container.addresses.first()?.1,
-                unready,
-                attempt: container.attempt,
+            local(task, |container| {
+                !self.traffic.in_session
+                    && !task.awaits_probes()
+                    && !matches!(container.fitness().0, Health::None | Health::Healthy)
             })
         };
         self.tasks.iter().filter(stays).filter_map(reached).collect()
     }
+}
+
+/// A task as the proxy reaches it, if its container runs.
+fn local(task: &Task, is_unready: impl Fn(&Container) -> bool) -> Option<LocalTask> {
+    let (_, container) = task.current().filter(|(_, container)| container.phase == Phase::Running)?;
+    let (address, unready) = (container.addresses.first()?.1, is_unready(container));
+    Some(LocalTask { task: task.id, service: task.service, address, unready, attempt: container.attempt })
 }
 
 /// The addresses of a container in its service's networks.

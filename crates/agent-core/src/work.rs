@@ -201,7 +201,7 @@ impl Agent {
     fn must_wait(&mut self, id: TaskId, call: &Call, now: Instant) -> Result<(), Option<Instant>> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         match call {
-            Call::Stop { .. } | Call::Diagnose { .. } if !task.is_wanted() => {
+            Call::Stop { .. } | Call::PreStop { .. } | Call::Diagnose { .. } if !task.is_wanted() => {
                 self.drained(id, now).map_err(Some)
             }
             // The engine does little at once: removals would slow the starts of the same rollout.
@@ -364,6 +364,8 @@ impl Agent {
             | Call::Diagnose { .. }
             | Call::Remedy { .. }
             | Call::Switch { .. }
+            | Call::PostStart { .. }
+            | Call::PreStop { .. }
             | Call::Examine { .. } => return true,
         };
         let Some(task) = self.tasks.get(&id) else { return false };
@@ -404,12 +406,12 @@ impl Agent {
         }
         // An agent that follows before the answer must not take it for one that was ready.
         if let Call::Start { container } = &call
-            && task.spec().is_some_and(|spec| !spec.probes.is_empty())
+            && task.spec().is_some_and(|spec| !spec.probes.is_empty() || !spec.post_start.is_empty())
         {
             task.starting.clone_from(container);
             self.pending.records.insert(id);
         }
-        if let Call::Stop { container } = &call
+        if let Call::Stop { container } | Call::PreStop { container } = &call
             && task.minds_stops()
         {
             task.stopping.clone_from(container);
@@ -440,8 +442,14 @@ impl Agent {
         {
             return;
         }
-        if let Some((op, Call::Pull | Call::Diagnose { .. } | Call::Remedy { .. } | Call::Switch { .. })) =
-            task.op
+        if let Some((
+            op,
+            Call::Pull
+            | Call::Diagnose { .. }
+            | Call::Remedy { .. }
+            | Call::Switch { .. }
+            | Call::PostStart { .. },
+        )) = task.op
         {
             task.op = None;
             self.ops.remove(&op);

@@ -285,7 +285,13 @@ fn certified(sequence: u64, version: u64) -> RouteChange {
     let mut change = change(sequence, sequence == 1, &[1]);
     let tls = PortTls { version, ..PortTls::of_secret("web") };
     let http = HttpPort { tls: Some(tls), ..HttpPort::default() };
-    let port = IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false };
+    let port = IngressPort {
+        published: 443,
+        target: 80,
+        http: Some(http),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    };
     change.upsert[0].ports = vec![port];
     change
 }

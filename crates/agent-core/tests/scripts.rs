@@ -294,7 +294,12 @@ fn command(world: &mut World, words: &[&str]) {
         "tell" => world.tell_one(),
         "resolve" => {
             let registry = world.registry.clone();
-            world.say(ManagerMessage::ResolveImage { image: words[1].into(), registry, current: false });
+            world.say(ManagerMessage::ResolveImage {
+                image: words[1].into(),
+                registry,
+                current: false,
+                login: None,
+            });
         }
         "load" => {
             let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
@@ -322,7 +327,15 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
             ("image", image) => spec.image = image.into(),
             ("volume", name) => {
                 let (source, target) = (MountSource::Volume(name.into()), "/data".into());
-                spec.mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
+                spec.mounts.push(Mount {
+                    source,
+                    target,
+                    read_only: false,
+                    cache: false,
+                    shared: false,
+                    subpath: String::new(),
+                    propagation: Default::default(),
+                });
             }
             ("required", name) => wanted.required_volumes.push(name.into()),
             ("replica", _) => wanted.is_replica = true,

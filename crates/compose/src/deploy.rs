@@ -3,7 +3,7 @@
 
 use declaration::swarm::{self, Role};
 use model::service::{
-    FailureAction, Mode, RestartCondition, RestartPolicy, ServiceSpec, Share, UpdateOrder, UpdatePolicy,
+    FailureAction, Mode, RestartCondition, RestartPolicy, RollbackPolicy, ServiceSpec, Share, UpdateOrder,
     placement::Constraint,
 };
 
@@ -161,15 +161,15 @@ pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         policy.finish();
     }
     if let Some(update) = section.section("update_config") {
-        self::update(update, &mut spec.update);
+        spec.update = policy(update, true).over(&spec.update);
     }
     if let Some(placement) = section.section("placement") {
         self::placement(placement, spec);
     }
-    section.ignore(&[(
-        "rollback_config",
-        "a rollback goes as fast as an update, and changes only routes while the former replicas stand by",
-    )]);
+    spec.update.rollback = section
+        .section("rollback_config")
+        .map(|section| policy(section, false))
+        .filter(|it| *it != RollbackPolicy::default());
     if section.choice("endpoint_mode", &[("vip", false), ("dnsrr", true)]) == Some(true) {
         let why = "NAME is one address and tasks.NAME those of all replicas, always";
         section.notes.remark(&section.at("endpoint_mode"), Verdict::Ignored(why.to_owned()));
@@ -177,29 +177,30 @@ pub(super) fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
     section.finish();
 }
 
-fn update(mut section: Section<'_>, update: &mut UpdatePolicy) {
-    update.parallelism = section.count("parallelism").map_or(update.parallelism, |count| match count {
-        // All at once, as Docker has it.
-        0 => 1_000,
-        count => count,
-    });
-    update.delay = section.duration("delay").unwrap_or_default();
-    update.monitor = section.duration("monitor").unwrap_or(update.monitor);
+/// The keys that `update_config` and `rollback_config` share.
+fn policy(mut section: Section<'_>, may_roll_back: bool) -> RollbackPolicy {
     let actions = [
         ("pause", FailureAction::Pause),
         ("continue", FailureAction::Continue),
         ("rollback", FailureAction::Rollback),
     ];
-    update.failure_action = section.choice("failure_action", &actions).unwrap_or(update.failure_action);
-    if let Some(ratio) = section.read("max_failure_ratio", |text| {
+    let ratio = section.read("max_failure_ratio", |text| {
         let ratio = text.parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
         ratio.ok_or_else(|| format!("\"{text}\" is not between 0 and 1; 30% is 0.3"))
-    }) {
-        update.max_failures = Share::Percent((ratio * 100.0).round() as u32);
-    }
-    let orders = [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
-    update.order = section.choice("order", &orders).unwrap_or(update.order);
+    });
+    let policy = RollbackPolicy {
+        parallelism: section.count("parallelism").map(swarm::parallelism),
+        delay: section.duration("delay"),
+        monitor: section.duration("monitor"),
+        failure_action: section.choice("failure_action", &actions[..if may_roll_back { 3 } else { 2 }]),
+        max_failures: ratio.map(|ratio| Share::Percent((ratio * 100.0).round() as u32)),
+        order: section.choice(
+            "order",
+            &[("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)],
+        ),
+    };
     section.finish();
+    policy
 }
 
 fn placement(mut section: Section<'_>, spec: &mut ServiceSpec) {

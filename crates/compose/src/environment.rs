@@ -1,7 +1,7 @@
 //! A service's variables: those of `env_file`, and on top of them those of `environment`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -9,8 +9,9 @@ use serde_json::Value;
 
 use super::{
     env_file,
-    section::{Notes, Section, pair, scalar},
+    section::{Notes, Section, Verdict, pair, scalar},
 };
+use serde_json::Map;
 use spec_flags::{InputError, Source, env::check_env_name};
 
 /// What its containers get. `variables` are those of its project.
@@ -33,7 +34,22 @@ pub(super) fn read(
     // One that is named and not set is not set.
     all.retain(|name, _| pairs.iter().all(|(own, _)| own != name));
     all.extend(own);
+    section.notes.environments.borrow_mut().insert(section.path.clone(), all.clone());
     all
+}
+
+/// Replaces `env_file` and `environment` by the variables that were read, which may depend on an included project's.
+pub(super) fn resolve(tree: &mut Map<String, Value>, notes: &Notes<'_>) {
+    let groups = tree.iter_mut().filter(|(kind, _)| ["services", "jobs"].contains(&kind.as_str()));
+    for (name, service) in groups.filter_map(|(_, all)| all.as_object_mut()).flatten() {
+        let read = notes.environments.borrow_mut().remove(&format!("services.{name}"));
+        if let (Some(service), Some(variables)) = (service.as_object_mut(), read) {
+            service.retain(|key, _| key != "env_file" && key != "environment");
+            service.extend(
+                (!variables.is_empty()).then(|| ("environment".to_owned(), Value::from_iter(variables))),
+            );
+        }
+    }
 }
 
 /// A variable without a value is passed on from here, if it is set.
@@ -72,7 +88,23 @@ fn env_entry(
     }
     let read =
         if is_raw { raw(&file, variables, notes.source) } else { env_file(&file, variables, earlier, notes) };
-    notes.check(path, read.map_err(|failure| failure.to_string())).unwrap_or_default()
+    let pairs = notes.check(path, read.map_err(|failure| failure.to_string())).unwrap_or_default();
+    let of_swarm = raw(&file, variables, notes.source).unwrap_or_default();
+    let differs = |(name, _): &&(String, String)| {
+        let last = |all: &[(String, String)]| {
+            all.iter().rfind(|(other, _)| other == name).map(|(_, value)| value.clone())
+        };
+        last(&of_swarm).is_some_and(|value| Some(value) != last(&pairs))
+    };
+    let names: BTreeSet<&str> = pairs.iter().filter(differs).map(|(name, _)| name.as_str()).collect();
+    if !names.is_empty() {
+        let how = format!(
+            "{} read as by Compose, which interprets $, quotes and comments; for the values that Swarm passes on, write path: with format: raw",
+            Vec::from_iter(names).join(", ")
+        );
+        notes.remark(path, Verdict::Mapped(how));
+    }
+    pairs
 }
 
 /// Variables as `docker run --env-file` reads them: quotes and dollars are part of the value.
@@ -82,14 +114,13 @@ fn raw(
     source: &dyn Source,
 ) -> Result<Vec<(String, String)>, InputError> {
     let text = source.text(file).map_err(|error| InputError::unreadable(file, &error))?;
-    let lines = text
-        .trim_start_matches('\u{feff}')
-        .lines()
-        .map(str::trim_start)
-        .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let pairs: Vec<_> = lines.map(pair).collect();
-    for (name, _) in &pairs {
-        check_env_name(name).map_err(|why| InputError::invalid(format!("{}: {why}", file.display())))?;
+    let lines = (1..).zip(text.lines().map(str::trim_start));
+    let mut pairs = Vec::new();
+    for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
+        let pair = pair(line);
+        check_env_name(&pair.0)
+            .map_err(|why| InputError::invalid(format!("{}:{number}: {why}", file.display())))?;
+        pairs.extend(passed_on(pair, variables));
     }
-    Ok(pairs.into_iter().filter_map(|pair| passed_on(pair, variables)).collect())
+    Ok(pairs)
 }

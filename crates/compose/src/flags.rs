@@ -126,7 +126,14 @@ fn parsed<T: Args>(flags: Value) -> Result<T, String> {
             .get_arguments()
             .find(|argument| argument.get_long() == Some(name))
             .is_some_and(|argument| !argument.get_action().takes_values());
+        let joined;
         let values = match value {
+            Value::Object(parts) if name == "autoscale" => {
+                let part =
+                    |(key, value): (&String, &Value)| format!("{key}={}", scalar(value).unwrap_or_default());
+                joined = Value::String(parts.iter().map(part).collect::<Vec<_>>().join(","));
+                std::slice::from_ref(&joined)
+            }
             Value::Array(values) => &values[..],
             value => std::slice::from_ref(value),
         };

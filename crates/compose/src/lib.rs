@@ -14,10 +14,13 @@
 //! them), `service`, `deploy`, `environment`, `volume`, `port`, `device`, `keys` (what is not
 //! implemented).
 
+mod advice;
 mod deploy;
 mod device;
+mod directory;
 mod environment;
 mod flags;
+mod jobs;
 mod keys;
 mod load;
 mod origin;
@@ -43,7 +46,7 @@ use model::{
         item::{ItemKind, ItemSpec, MAX_VALUE},
         job::JobPolicy,
     },
-    stack::{StackItem, StackObjectKind, StackSpec},
+    stack::{StackItem, StackObjectKind, StackSpec, registry_auth_secret},
     traffic::network::NetworkSpec,
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
@@ -105,10 +108,14 @@ pub struct Stack {
     pub counted: BTreeSet<String>,
     /// Services with a schedule: each time makes a job.
     pub crons: Vec<CronSpec>,
+    /// For each of the crons, the name that it would have as a service.
+    pub cron_services: Vec<String>,
     /// Services, by their names in the cluster, whose profile is not asked for: those that run go on.
     pub left_out: BTreeSet<String>,
     /// What became of each key.
     pub remarks: Vec<Remark>,
+    /// The files as one, with their variables filled in and their paths made absolute.
+    pub resolved: Value,
 }
 
 impl Stack {
@@ -123,6 +130,33 @@ impl Stack {
         })
     }
 
+    /// The [`resolved`](Self::resolved) file as YAML that gives the same stack when it is read again.
+    ///
+    /// # Errors
+    /// It cannot be written as YAML.
+    pub fn to_yaml(&self) -> Result<String, InputError> {
+        fn escaped(value: &Value) -> Value {
+            match value {
+                Value::String(text) => text.replace('$', "$$").into(),
+                Value::Array(all) => all.iter().map(escaped).collect(),
+                Value::Object(all) => all.iter().map(|(key, value)| (key.clone(), escaped(value))).collect(),
+                other => other.clone(),
+            }
+        }
+        serde_saphyr::to_string(&escaped(&self.resolved))
+            .map_err(|error| InputError::invalid(error.to_string()))
+    }
+
+    /// Lets its services pull their images with these logins; see [`ServiceSpec::pull_secret`].
+    pub fn set_registry_logins(&mut self, value: Vec<u8>) {
+        let name = registry_auth_secret(&self.name);
+        let jobs = self.crons.iter_mut().map(|cron| std::sync::Arc::make_mut(&mut cron.job));
+        for spec in self.services.iter_mut().chain(jobs) {
+            spec.pull_secret.get_or_insert_with(|| name.clone());
+        }
+        self.files.push(StackFile { kind: ItemKind::Secret, name, value, labels: BTreeMap::new() });
+    }
+
     /// What the managers get.
     pub fn spec(&self) -> StackSpec {
         let item = |file: &StackFile| {
@@ -135,13 +169,14 @@ impl Stack {
         });
         let networks = self.declared_networks.iter().map(|name| StackObjectKind::Network.named(name));
         let files = self.declared_files.iter().map(|(kind, name)| StackObjectKind::from(*kind).named(name));
+        let logins = StackObjectKind::from(ItemKind::Secret).named(registry_auth_secret(&self.name));
         StackSpec {
             services: self.services.clone(),
             counted: self.counted.clone(),
             crons: self.crons.clone(),
             networks: self.networks.clone(),
             items: self.files.iter().map(item).collect(),
-            spared: left_out.chain(networks).chain(files).collect(),
+            spared: left_out.chain(networks).chain(files).chain([logins]).collect(),
             external_volumes: self.external_volumes.clone(),
         }
     }
@@ -185,6 +220,8 @@ struct Known {
     external_volumes: BTreeSet<String>,
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
+    /// The files of the secrets and configs that are directories, by their names in the cluster.
+    directories: BTreeMap<(ItemKind, String), Vec<directory::Entry>>,
     services: BTreeSet<String>,
     /// Services whose profile is not asked for.
     left_out: BTreeSet<String>,
@@ -263,8 +300,12 @@ pub fn check(options: &Options, source: &dyn Source) -> Result<(Stack, Vec<Probl
         tree = load::read(&files, &variables, &notes)?;
     }
     let complete = awaited_ends(&tree);
-    let left_out = leave_out(&mut tree, &profiles, &notes);
+    let mut left_out = leave_out(&mut tree, "services", &profiles, &notes);
+    left_out.extend(leave_out(&mut tree, "jobs", &profiles, &notes));
     let included = load::included_variables(&mut tree);
+    let mut resolved = tree.clone();
+    resolved.insert("name".to_owned(), name.clone().into());
+    let jobs = jobs::as_services(&mut tree, &notes);
     let known = Known { stack: name, left_out, complete, variables, included, ..Known::default() };
     let stack = convert(Section::new("", Value::Object(tree), &notes), known);
     // Not renamed: a stack that runs under this name would get a twin.
@@ -275,8 +316,9 @@ pub fn check(options: &Options, source: &dyn Source) -> Result<(Stack, Vec<Probl
         );
         notes.remark("name", Verdict::Mapped(how));
     }
-    let (remarks, problems) = notes.into_parts();
-    Ok((Stack { remarks, ..stack }, problems))
+    environment::resolve(&mut resolved, &notes);
+    let (remarks, problems) = notes.into_parts(&jobs);
+    Ok((Stack { remarks, resolved: resolved.into(), ..stack }, problems))
 }
 
 /// Those of the environment, and below them those of `.env`.
@@ -332,7 +374,15 @@ fn env_file(
         all.extend(above.iter().cloned().chain(variables.clone()));
         match written {
             Written::Value(text) => load::fill(text, &all, notes).map(Some),
-            Written::Name(name) => Ok(all.remove(name)),
+            Written::Name(name, line) => {
+                if !all.contains_key(name) {
+                    // The name is not told: it may be a line with a password that lacks its `=`.
+                    let place = format!("{}:{line}", path.file_name().unwrap_or_default().display());
+                    let why = "the line has no =, and no variable of this name is set here";
+                    notes.remark(&place, Verdict::Ignored(why.to_owned()));
+                }
+                Ok(all.remove(name))
+            }
         }
     };
     let pairs = spec_flags::env::env_file(path, &mut problems, Some(&fill), notes.source);
@@ -360,14 +410,15 @@ fn awaited_ends(tree: &serde_json::Map<String, Value>) -> BTreeSet<String> {
         .collect()
 }
 
-/// Takes services away whose profiles are not asked for. Returns their names.
+/// Takes the services or jobs away whose profiles are not asked for. Returns their names.
 fn leave_out(
     tree: &mut serde_json::Map<String, Value>,
+    kind: &str,
     profiles: &BTreeSet<String>,
     notes: &Notes<'_>,
 ) -> BTreeSet<String> {
     let mut left_out = BTreeSet::new();
-    let Some(Value::Object(services)) = tree.get_mut("services") else { return left_out };
+    let Some(Value::Object(services)) = tree.get_mut(kind) else { return left_out };
     services.retain(|name, service| {
         let asked: Vec<String> = match service.get("profiles") {
             Some(Value::Array(asked)) => asked.iter().filter_map(section::scalar).collect(),
@@ -378,7 +429,7 @@ fn leave_out(
             || asked.iter().any(|profile| profiles.contains(profile));
         if !stays {
             let text = format!("left out; --profile {} brings it", asked[0]);
-            notes.remark(&format!("services.{name}"), Verdict::Ignored(text));
+            notes.remark(&format!("{kind}.{name}"), Verdict::Ignored(text));
             left_out.insert(name.clone());
         }
         stays
@@ -402,8 +453,8 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         .map(|(name, section)| (name.clone(), volume::declared(&name, section, &mut known)))
         .collect();
     let mut files = Vec::new();
-    known.secrets = self::files(ItemKind::Secret, tree.sections("secrets"), &known, &mut files);
-    known.configs = self::files(ItemKind::Config, tree.sections("configs"), &known, &mut files);
+    known.secrets = self::files(ItemKind::Secret, tree.sections("secrets"), &mut known, &mut files);
+    known.configs = self::files(ItemKind::Config, tree.sections("configs"), &mut known, &mut files);
     tree.ignore(&[("models", "AI models are no objects of this cluster; name their address in environment")]);
     tree.finish();
     let mut said = service::Said::default();
@@ -427,6 +478,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     note_needs_without_replicas(&specs, &known.stack, notes);
     let files =
         files.into_iter().filter_map(|file| file.map_err(|file| file.note(&specs, notes)).ok()).collect();
+    let cron_services = crons.iter().map(|cron| cron.job.name.clone()).collect();
     take_jobs(&mut crons, &mut specs, notes);
     note_shared_names(&specs, &known.stack, notes);
     for spec in specs.iter_mut().filter(|spec| complete.contains(&spec.name)) {
@@ -485,12 +537,17 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     let left_out = known.left_out.iter().map(|name| known.scoped(name)).collect();
     let own = networks.iter().map(|network| network.name.clone());
     let secrets = known.secrets.into_values().map(|name| (ItemKind::Secret, name));
+    let of_directories = known
+        .directories
+        .into_iter()
+        .flat_map(|((kind, _), all)| all.into_iter().map(move |it| (kind, it.name)));
     let configs = known.configs.into_values().map(|name| (ItemKind::Config, name));
     Stack {
+        cron_services,
         name: known.stack,
         labels,
         declared_networks: known.networks.into_values().flatten().chain(own).collect(),
-        declared_files: secrets.chain(configs).collect(),
+        declared_files: secrets.chain(configs).chain(of_directories).collect(),
         external_volumes: known.external_volumes,
         networks,
         files,
@@ -499,6 +556,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         counted,
         left_out,
         remarks: Vec::new(),
+        resolved: Value::Null,
     }
 }
 
@@ -590,7 +648,7 @@ fn named(name: &str, section: &mut Section<'_>, known: &Known) -> (String, bool)
 fn files(
     kind: ItemKind,
     sections: Vec<(String, Section<'_>)>,
-    known: &Known,
+    known: &mut Known,
     files: &mut Vec<Result<StackFile, Unreadable>>,
 ) -> BTreeMap<String, String> {
     let mut names = BTreeMap::new();
@@ -602,9 +660,20 @@ fn files(
         }
         let key = ["environment", "content"].into_iter().find(|key| section.has(key));
         let path = section.at(key.unwrap_or("file"));
-        let from_file = section.text("file").map(|file| {
-            notes.source.read(file.as_ref()).map_err(|error| format!("cannot read {file}: {error}"))
-        });
+        let read = |file: &Path| {
+            notes.source.read(file).map_err(|error| format!("cannot read {}: {error}", file.display()))
+        };
+        let file = section.text("file").map(PathBuf::from);
+        let listing = file.as_ref().filter(|_| !is_external).and_then(|file| notes.source.files_below(file));
+        let mut entries = Vec::new();
+        let from_file = match listing.map(|listing| directory::entries(&in_cluster, listing)) {
+            None => file.as_deref().map(read),
+            Some(Err(why)) => Some(Err(why)),
+            Some(Ok(found)) => {
+                entries = found;
+                None
+            }
+        };
         let from_variable = section.text("environment").map(|variable| {
             let value = known.variables.get(&variable).cloned().map(String::into_bytes);
             value.ok_or_else(|| format!("{variable} is not set"))
@@ -613,19 +682,36 @@ fn files(
         let labels = section.labels("labels").into_iter().collect();
         section.refuse(keys::UNSUPPORTED_ITEM);
         section.finish();
+        let mut add = |name: &String, value: Result<Vec<u8>, String>| {
+            let fitting = |value: Vec<u8>| match value.len() {
+                1..=MAX_VALUE => Ok(value),
+                bytes => Err(format!("it has {bytes} bytes, and a {kind} needs 1 to {MAX_VALUE}")),
+            };
+            let (name, labels) = (name.clone(), BTreeMap::clone(&labels));
+            files.push(match value.and_then(fitting) {
+                Ok(value) => Ok(StackFile { kind, name, value, labels }),
+                Err(why) => Err(Unreadable { kind, name, path: path.clone(), why }),
+            });
+        };
         match value {
-            None if !is_external => notes.problem(&path, "a file, a variable or external: true is needed"),
-            Some(value) if !is_external => {
-                let name = in_cluster.clone();
-                let fitting = |value: Vec<u8>| match value.len() {
-                    1..=MAX_VALUE => Ok(value),
-                    bytes => Err(format!("it has {bytes} bytes, and a {kind} needs 1 to {MAX_VALUE}")),
-                };
-                files.push(match value.and_then(fitting) {
-                    Ok(value) => Ok(StackFile { kind, name, value, labels }),
-                    Err(why) => Err(Unreadable { kind, name, path, why }),
+            None if !entries.is_empty() => {
+                let directory = file.unwrap_or_default();
+                entries.retain(|entry| {
+                    let value = read(&directory.join(&entry.path));
+                    let is_empty = value.as_ref().is_ok_and(Vec::is_empty);
+                    match is_empty {
+                        true => notes.remark(
+                            &path,
+                            Verdict::Mapped(format!("{} is empty, and left out", entry.path.display())),
+                        ),
+                        false => add(&entry.name, value),
+                    }
+                    !is_empty
                 });
+                known.directories.insert((kind, in_cluster.clone()), entries);
             }
+            None if !is_external => notes.problem(&path, "a file, a variable or external: true is needed"),
+            Some(value) if !is_external => add(&in_cluster, value),
             Some(_) => notes.problem(&path, "conflicts with external; write one of them"),
             None => {}
         }
@@ -726,7 +812,8 @@ fn share_volumes(specs: &mut [ServiceSpec], jobs: &BTreeSet<&String>, stack: &st
             // One on each node, with a volume of its own.
             Mode::Replicated(_) | Mode::Global => 1,
         };
-        for volume in spec.template.container.mounts.iter().filter_map(|mount| mount.exclusive_volume()) {
+        let mounts = spec.template.container.mounts.iter();
+        for volume in mounts.filter_map(|mount| mount.exclusive_volume()).collect::<BTreeSet<_>>() {
             // The managers count a service without replicas too: anybody may scale it.
             let takes_turns = is_job && !of_jobs.insert(volume.to_owned());
             *writers.entry(volume.to_owned()).or_default() += replicas.max(1) - u32::from(takes_turns);

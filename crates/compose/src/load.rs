@@ -19,7 +19,7 @@ use super::{
 };
 use spec_flags::{
     InputError, Source,
-    yaml::{as_compose, respell, without_values},
+    yaml::{as_compose, check, respell, without_values},
 };
 
 /// Files that include files, and services that extend services.
@@ -31,7 +31,7 @@ const MAPPINGS: [&str; 5] = ["environment", "labels", "extra_hosts", "sysctls", 
 /// Lists of names that are mappings as well, with more about each.
 const NAMES: [&str; 2] = ["depends_on", "networks"];
 /// Mappings whose keys people choose: a service may be called `dns`.
-const BY_NAME: [&str; 6] = ["services", "volumes", "networks", "secrets", "configs", "depends_on"];
+const BY_NAME: [&str; 7] = ["services", "jobs", "volumes", "networks", "secrets", "configs", "depends_on"];
 /// Lists of which one value may stand alone.
 const LISTS: [&str; 6] = ["dns", "dns_opt", "dns_search", "env_file", "label_file", "tmpfs"];
 
@@ -129,12 +129,13 @@ fn document(
         whole = merge("", included, whole);
         notes.remark("include", Verdict::Honoured);
     }
-    if let Some(Value::Object(services)) = at(&mut tree, "services") {
-        let known = extendable(&whole, services, directory, notes.source);
+    for kind in ["services", "jobs"] {
+        let Some(Value::Object(services)) = at(&mut tree, kind) else { continue };
+        let known = extendable(&whole, services, directory, notes);
         for (name, service) in services.iter_mut() {
             let extended = extend(service.take(), &known, directory, variables, notes, 0);
             *service =
-                extended.map_err(|error| InputError::invalid(format!("services.{name}.extends: {error}")))?;
+                extended.map_err(|error| InputError::invalid(format!("{kind}.{name}.extends: {error}")))?;
         }
     }
     for kind in ["configs", "secrets"] {
@@ -159,11 +160,11 @@ fn extendable(
     included: &Value,
     own: &Map<String, Value>,
     directory: &Path,
-    source: &dyn Source,
+    notes: &Notes<'_>,
 ) -> Map<String, Value> {
     let mut own = own.clone();
     for service in own.values_mut().filter_map(Value::as_object_mut) {
-        prepare(service, directory, source);
+        prepare(service, directory, notes);
     }
     let below = serde_json::json!({ "services": included["services"] });
     let all = on_top(below, serde_json::json!({ "services": own }));
@@ -219,13 +220,14 @@ fn parse(
     if text.trim().is_empty() {
         notes.remark(&file.display().to_string(), Verdict::Ignored(super::EMPTY_FILE.to_owned()));
     }
+    check(&text).map_err(|why| InputError::invalid(format!("{}: {why}", file.display())))?;
     let mapping = |Tree(tree)| match tree {
         Value::Object(tree) => Ok(tree),
         _ => Err(InputError::invalid(format!("{}: a Compose file is a mapping", file.display()))),
     };
     let read = |options| serde_saphyr::from_str_multiple_with_options::<Tree, Vec<_>>(&text, options);
     let documents = read(yaml(variables)).map_err(|error| {
-        let why = lacking(&error).unwrap_or_else(|| without_values(&error));
+        let why = lacking(&error).unwrap_or_else(|| without_values(&text, &error));
         InputError::invalid(format!("{}: {why}", file.display()))
     })?;
     // Once more without variables, which leaves them as they are written: only the parser knows
@@ -329,7 +331,7 @@ fn extend(
 ) -> Result<Value, String> {
     let Value::Object(mut service) = service else { return Ok(service) };
     let base = service.remove("extends");
-    prepare(&mut service, directory, notes.source);
+    prepare(&mut service, directory, notes);
     let Some(base) = base else { return Ok(Value::Object(service)) };
     if depth > MAX_DEPTH {
         return Err("services extend each other in a circle".into());
@@ -367,21 +369,22 @@ fn extend(
 }
 
 /// Makes paths absolute, and mappings of what may be either, so that they can be merged.
-fn prepare(service: &mut Map<String, Value>, directory: &Path, source: &dyn Source) {
+fn prepare(service: &mut Map<String, Value>, directory: &Path, notes: &Notes<'_>) {
     let replaced: Vec<String> =
         service.keys().filter_map(|key| key.strip_suffix(OVERRIDE)).map(str::to_owned).collect();
     for key in &replaced {
         let value = service.remove(&format!("{key}{OVERRIDE}")).unwrap_or_default();
         service.insert(key.clone(), value);
     }
-    prepare_keys(service, directory, source);
+    prepare_keys(service, directory, notes);
     for key in replaced {
         let value = service.remove(&key).unwrap_or_default();
         service.insert(format!("{key}{OVERRIDE}"), value);
     }
 }
 
-fn prepare_keys(service: &mut Map<String, Value>, directory: &Path, source: &dyn Source) {
+fn prepare_keys(service: &mut Map<String, Value>, directory: &Path, notes: &Notes<'_>) {
+    let source = notes.source;
     for key in MAPPINGS {
         to_mapping(key, service.get_mut(key));
     }
@@ -402,6 +405,8 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path, source: &dyn
             file => absolute(file, directory, source),
         }
     }
+    let page = service.get_mut(OWN).and_then(|flags| flags.get_mut("maintenance-page"));
+    absolute(page.filter(|page| **page != ""), directory, source);
     for flag in ["file", "env-file"] {
         let paths = match service.get_mut(OWN).and_then(|flags| flags.get_mut(flag)) {
             Some(Value::Array(paths)) => paths.as_mut_slice(),
@@ -421,10 +426,17 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path, source: &dyn
             Value::String(text) if text.starts_with(['.', '~']) => {
                 let (path, rest) = text.split_once(':').unwrap_or((text, ""));
                 let path = resolved(path, directory, source);
+                notes.note_relative(&path);
                 *text = if rest.is_empty() { path } else { format!("{path}:{rest}") };
             }
             Value::Object(volume) if volume.get("type").and_then(Value::as_str) == Some("bind") => {
-                absolute(volume.get_mut("source"), directory, source);
+                if let Some(Value::String(path)) = volume.get_mut("source") {
+                    let is_relative = !path.starts_with('/');
+                    *path = resolved(path, directory, source);
+                    if is_relative {
+                        notes.note_relative(path);
+                    }
+                }
             }
             _ => {}
         }

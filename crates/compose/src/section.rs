@@ -1,8 +1,10 @@
 //! Mappings of a Compose file, read key by key. What becomes of each key is noted, and a key that nobody
 //! asked for is a mistake: none is ignored in silence.
 
+use std::collections::BTreeMap;
 use std::{
     cell::RefCell,
+    collections::BTreeSet,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -11,7 +13,7 @@ use model::{message, validate::Problem};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::origin;
+use super::{jobs::path_in_files, origin};
 use spec_flags::{Source, value};
 
 /// What became of a key.
@@ -24,6 +26,8 @@ pub enum Verdict {
     Mapped(String),
     /// It has no effect, which changes neither data nor access; why nothing is lost.
     Ignored(String),
+    /// It is carried out once an admin has granted it; what, and how.
+    NeedsGrant(String),
     /// The stack cannot be deployed with it; what is wrong.
     Refused(String),
 }
@@ -46,6 +50,10 @@ pub struct Notes<'s> {
     problems: RefCell<Vec<Problem>>,
     /// Every YAML document that was read, with its file.
     documents: RefCell<Vec<(PathBuf, Value)>>,
+    /// The sources of bind mounts that were written as relative paths, made absolute.
+    relative: RefCell<BTreeSet<String>>,
+    /// The variables that each service's containers get, by the service's path.
+    pub environments: RefCell<BTreeMap<String, BTreeMap<String, String>>>,
 }
 
 impl<'s> Notes<'s> {
@@ -55,6 +63,8 @@ impl<'s> Notes<'s> {
             remarks: RefCell::default(),
             problems: RefCell::default(),
             documents: RefCell::default(),
+            relative: RefCell::default(),
+            environments: RefCell::default(),
         }
     }
 
@@ -81,15 +91,27 @@ impl<'s> Notes<'s> {
         self.documents.borrow_mut().push((file.to_owned(), tree));
     }
 
+    /// Records that the source of a bind mount was written as a relative path.
+    pub fn note_relative(&self, path: &str) {
+        self.relative.borrow_mut().insert(path.to_owned());
+    }
+
+    /// Whether the source of a bind mount was written as a relative path.
+    pub fn is_relative(&self, path: &str) -> bool {
+        self.relative.borrow().contains(path)
+    }
+
     /// The value, or `None` and a mistake more.
     pub fn check<T>(&self, path: &str, value: Result<T, String>) -> Option<T> {
         value.map_err(|message| self.problem(path, message)).ok()
     }
 
     /// The remarks, and the problems, each with the files that contain its key.
-    pub fn into_parts(self) -> (Vec<Remark>, Vec<Problem>) {
+    pub fn into_parts(self, jobs: &BTreeSet<String>) -> (Vec<Remark>, Vec<Problem>) {
         let (documents, mut problems) = (self.documents.into_inner(), self.problems.into_inner());
+        self.remarks.borrow_mut().iter_mut().for_each(|remark| path_in_files(&mut remark.path, jobs));
         for problem in &mut problems {
+            path_in_files(&mut problem.path, jobs);
             let files = origin::files(&documents, &problem.path);
             if !files.is_empty() {
                 problem.message = message!(InFile { cause: problem.message, files: files.join(" or ") });

@@ -8,21 +8,23 @@ use model::service::{
     ServiceSpec,
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
-    item::{FileMode, FileMount},
+    hook::LifecycleHook,
+    item::{FileMode, FileMount, ItemKind},
     runtime::{LogDriver, Runtime},
     security::{Device, capability_name},
 };
 use serde_json::Value;
 
 use super::{
-    Known, NAMESPACE,
+    Known, NAMESPACE, advice,
     deploy::{deploy, note_overruled, order_for_volumes, platform, resources, restart},
-    device, env_file, environment,
+    device, directory, env_file, environment,
     flags::{OWN, job_flags, own_flags, refuse_beside_file, scheduled, take_job_flags},
     keys, port,
     section::{Section, Verdict, scalar},
     short, volume,
 };
+use model::service::Mode;
 use spec_flags::{value, value::Published};
 
 /// The key of `x-orch` that makes a cron of a service.
@@ -92,6 +94,9 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         section.notes.remark(&section.at("ports"), Verdict::Ignored(why.to_owned()));
     }
     needs(&mut section, &mut spec, known, said);
+    if let Some(verdict) = advice::discovery(&spec) {
+        section.notes.remark(&section.path, verdict);
+    }
     match section.take("profiles") {
         None => {}
         Some(Value::Array(names)) => drop(section.all_texts("profiles", &names)),
@@ -117,6 +122,13 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
             failover.peer = known.scoped(&failover.peer);
         }
         port::suggest_http(&spec, &service);
+        if spec.autoscale.is_some() && said.counted.contains(&spec.name) && spec.mode != Mode::Replicated(0) {
+            let how = "the count of the first deployment; from then on autoscale sets it";
+            notes.remark(
+                &service.at(if has_scale { "scale" } else { "deploy.replicas" }),
+                Verdict::Mapped(how.to_owned()),
+            );
+        }
         return spec;
     }
     match notes.check(&path, scheduled(own.unwrap_or_default(), &spec, &service)) {
@@ -158,6 +170,8 @@ fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     container.hostname = text("hostname");
     container.stop_signal = text("stop_signal");
     container.stop_grace = section.duration("stop_grace_period");
+    container.post_start = hooks(section, "post_start", variables);
+    container.pre_stop = hooks(section, "pre_stop", variables);
     container.init = section.flag("init").unwrap_or_default();
     container.read_only = section.flag("read_only").unwrap_or_default();
     if let Some(limits) = section.take("ulimits") {
@@ -167,10 +181,34 @@ fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
         container.healthcheck = Some(healthcheck(check));
     }
     for (key, names) in [("secrets", &known.secrets), ("configs", &known.configs)] {
-        let mounts: Vec<FileMount> =
-            section.list(key).into_iter().filter_map(|entry| file(entry, key, section, names)).collect();
+        let declared = section.list(key).into_iter().filter_map(|entry| file(entry, key, section, names));
+        let kind = if key == "secrets" { ItemKind::Secret } else { ItemKind::Config };
+        let mounts = declared.flat_map(|mount| directory::mounts(mount, kind, known)).collect();
         if key == "secrets" { container.secrets = mounts } else { container.configs = mounts }
     }
+}
+
+fn hooks(service: &mut Section<'_>, key: &str, variables: &BTreeMap<String, String>) -> Vec<LifecycleHook> {
+    let is_privileged = service.peek("privileged") == Some(&Value::Bool(true));
+    let entries = service.list(key).into_iter().enumerate();
+    let hook = |(position, entry)| {
+        let mut section = Section::new(&format!("{}[{position}]", service.at(key)), entry, service.notes);
+        if section.flag("privileged") == Some(true) && !is_privileged {
+            section.notes.problem(&section.at("privileged"), "a hook has the privileges of its container; write user: root, or make the service privileged");
+        }
+        let passed_on = |(name, value): (String, Option<String>)| {
+            Some((name.clone(), value.or_else(|| variables.get(&name).cloned())?))
+        };
+        let hook = LifecycleHook {
+            command: command(&mut section, "command"),
+            user: section.text("user").filter(|text| !text.is_empty()),
+            workdir: section.text("working_dir").filter(|text| !text.is_empty()),
+            env: section.pairs("environment").into_iter().filter_map(passed_on).collect(),
+        };
+        section.finish();
+        hook
+    };
+    entries.map(hook).collect()
 }
 
 fn pull(section: &mut Section<'_>) -> PullPolicy {
@@ -333,7 +371,7 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
         let how = match has_dot {
             true => "the container's own name; with a dot others find it by that only if it is an alias too",
             false if own == "{{.Node.Hostname}}" => "the container's own name; others find the node by it",
-            false => "others find the replica by it once it is ready, unless another service has that name",
+            false => "others find the replica by it, unless another service has that name",
         };
         notes.remark(&section.at("hostname"), Verdict::Mapped(how.into()));
     }
@@ -437,6 +475,7 @@ fn runtime(section: &mut Section<'_>, runtime: &mut Runtime) {
         runtime.hosts.insert(name, first.trim_matches(['[', ']']).to_owned());
     }
     runtime.groups = section.texts("group_add");
+    runtime.cpuset = section.text("cpuset").unwrap_or_default();
     runtime.sysctls = section.labels("sysctls").into_iter().collect();
     runtime.shm_size = section.bytes("shm_size").unwrap_or_default();
     if let Some(adjust) =
@@ -515,10 +554,13 @@ fn security(section: &mut Section<'_>, spec: &mut ServiceSpec) {
 
 fn mounts(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     let entries = section.list("volumes").into_iter().enumerate();
-    let mounts: Vec<_> =
-        entries.filter_map(|(position, entry)| volume::entry(entry, section, position, known)).collect();
     let container = &mut spec.template.container;
-    container.mounts = mounts;
+    for (position, entry) in entries {
+        let Some((mount, may_create)) = volume::entry(entry, section, position, known) else { continue };
+        let path = format!("{}[{position}]", section.at("volumes"));
+        spec.new_directories.extend(volume::new_directory(&mount, may_create, &path, section.notes).cloned());
+        container.mounts.push(mount);
+    }
     let path = section.at("tmpfs");
     for text in section.texts("tmpfs") {
         container.mounts.extend(section.notes.check(&path, value::tmpfs(&text)));
@@ -526,7 +568,7 @@ fn mounts(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     if section.flag("use_api_socket").unwrap_or_default() {
         let target = MountSource::DOCKER_SOCKET.to_owned();
         let source = volume::bind(target.clone(), &section.at("use_api_socket"), section);
-        container.mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
+        container.mounts.push(Mount::new(source, target));
     }
 }
 

@@ -49,10 +49,10 @@ impl<'de> Visitor<'de> for Reader {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let mut values = Vec::new();
         while let Some(Tagged(Tree(value), tag)) = list.next_element()? {
-            if let Some(tag) = tag.filter(|tag| is_custom(tag)) {
-                return Err(Error::custom(format!(
-                    "tag {tag} is not supported on a list item; tag the whole list"
-                )));
+            if tag.is_some_and(|tag| is_custom(&tag)) {
+                return Err(Error::custom(
+                    "a list item cannot have a tag (!); tag the whole list, or put quotes around a text",
+                ));
             }
             values.push(value);
         }
@@ -64,8 +64,11 @@ impl<'de> Visitor<'de> for Reader {
         while let Some((key, Tagged(Tree(value), tag))) = mapping.next_entry::<String, _>()? {
             let tag = tag.filter(|tag| is_custom(tag));
             // Without its tag, a list would be added to the list that it was meant to replace.
-            if let Some(tag) = tag.as_deref().filter(|tag| ![RESET, OVERRIDE].contains(tag)) {
-                return Err(Error::custom(format!("{key}: unknown tag {tag}; write {RESET} or {OVERRIDE}")));
+            if tag.as_deref().is_some_and(|tag| ![RESET, OVERRIDE].contains(&tag)) {
+                // It may be a password that lacks its quotes.
+                return Err(Error::custom(format!(
+                    "{key}: unknown tag (!); write {RESET} or {OVERRIDE}, or put quotes around a text"
+                )));
             }
             tree.insert(key + &tag.unwrap_or_default(), value);
         }

@@ -95,6 +95,16 @@ impl Source for Upload {
         self.file(path).is_some()
     }
 
+    fn files_below(&self, directory: &Path) -> Option<io::Result<BTreeMap<PathBuf, bool>>> {
+        let directory = normalized(&self.directory.join(directory));
+        let below = self.files.iter().filter(|(path, _)| **path != directory);
+        // An upload has no modes.
+        let files = below.filter_map(|(path, text)| {
+            Some((path.strip_prefix(&directory).ok()?.to_owned(), text.starts_with(b"#!")))
+        });
+        Some(BTreeMap::from_iter(files)).filter(|files| !files.is_empty()).map(Ok)
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         self.variables.get(name).cloned().or_else(|| (name == "HOME").then(|| UNKNOWN_DIRECTORY.to_owned()))
     }

@@ -1,11 +1,11 @@
 //! Volumes, as a file declares them and as a service mounts them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use declaration::swarm;
 use model::service::{
     ServiceSpec,
-    container::{Mount, MountSource, Tmpfs},
+    container::{Mount, MountSource, Propagation, Tmpfs},
 };
 use serde_json::Value;
 
@@ -42,12 +42,17 @@ pub(super) fn require_external(spec: &mut ServiceSpec, known: &Known) {
     spec.external_volumes = external.map(str::to_owned).collect();
 }
 
-/// What a service mounts, by one entry of `volumes`.
-pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known: &Known) -> Option<Mount> {
+/// What a service mounts by one entry of `volumes`, and the entry's `create_host_path`.
+pub(super) fn entry(
+    value: Value,
+    service: &Section<'_>,
+    position: usize,
+    known: &Known,
+) -> Option<(Mount, Option<bool>)> {
     let path = format!("{}[{position}]", service.at("volumes"));
     let notes = service.notes;
     if let Some(text) = scalar(&value) {
-        return short(&text, &path, service, known);
+        return short(&text, &path, service, known).map(|mount| (mount, None));
     }
     let mut section = Section::new(&path, value, notes);
     let kind = section.text("type").unwrap_or_else(|| "volume".into());
@@ -69,6 +74,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
         );
     }
     let (mut size, mut mode) = (0, 0);
+    let (mut subpath, mut propagation, mut may_create) = (String::new(), Propagation::default(), None);
     if let Some(mut tmpfs) = section.section("tmpfs") {
         size = tmpfs.bytes("size").unwrap_or_default();
         if let Some(given) = tmpfs.take("mode") {
@@ -79,23 +85,18 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
         tmpfs.finish();
     }
     if let Some(mut bind) = section.section("bind") {
-        bind.accept("propagation", &["private", "rprivate"]);
+        propagation = bind.read("propagation", str::parse).unwrap_or_default();
+        may_create = bind.flag("create_host_path");
         bind.accept("recursive", &["enabled"]);
-        bind.refuse(&[("propagation", swarm::NO_PROPAGATION), ("recursive", swarm::ALWAYS_RECURSIVE)]);
+        bind.refuse(&[("recursive", swarm::ALWAYS_RECURSIVE)]);
         if bind.choice("selinux", &[("z", ()), ("Z", ())]).is_some() {
             notes.remark(&bind.at("selinux"), Verdict::Ignored(NO_RELABELLING.to_owned()));
         }
-        bind.ignore(&[(
-            "create_host_path",
-            "directories of nodes are not made: a mistyped path would be an empty one",
-        )]);
+
         bind.finish();
     }
     if let Some(mut volume) = section.section("volume") {
-        if volume.take("subpath").is_some_and(|path| path != "") {
-            // The whole volume in place of a part of it would be other data.
-            notes.problem(&volume.at("subpath"), "mount the whole volume, and use the directory in it");
-        }
+        subpath = volume.text("subpath").unwrap_or_default();
         volume.refuse(&[("nocopy", swarm::ALWAYS_COPIES)]);
         volume.ignore(&[("labels", "volumes get the cluster's labels")]);
         volume.finish();
@@ -119,7 +120,11 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
             return None;
         }
     };
-    Some(Mount { source, target, read_only: read_only || is_read_only, cache: false, shared: false })
+    let propagation = if source == MountSource::DockerApi { Propagation::default() } else { propagation };
+    Some((
+        Mount { read_only: read_only || is_read_only, subpath, propagation, ..Mount::new(source, target) },
+        may_create,
+    ))
 }
 
 fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option<Mount> {
@@ -139,7 +144,11 @@ fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option
         Some(source) => named(source, path, service, known)?,
     };
     let read_only = is_read_only || options.split(',').any(|option| option == "ro");
-    Some(Mount { source, target: target.to_owned(), read_only, cache: false, shared: false })
+    let propagation = options
+        .split(',')
+        .find_map(|option| option.parse().ok())
+        .filter(|_| source != MountSource::DockerApi);
+    Some(Mount { read_only, propagation: propagation.unwrap_or_default(), ..Mount::new(source, target) })
 }
 
 /// Checks what follows the target in `SOURCE:TARGET:OPTIONS`. A mistyped `ro` must not leave the
@@ -153,16 +162,52 @@ fn check_options(options: &str, path: &str, notes: &Notes<'_>) {
         let refuse =
             |instead: &str| notes.problem(path, format!("option \"{option}\" is not supported; {instead}"));
         match option {
-            "" | "ro" | "rw" | "private" | "rprivate" => {}
+            "" | "ro" | "rw" => {}
+            _ if option.parse::<Propagation>().is_ok() => {}
             "z" | "Z" => notes.remark(path, Verdict::Ignored(NO_RELABELLING.to_owned())),
             "cached" | "delegated" | "consistent" => {
                 notes.remark(path, Verdict::Ignored(DESKTOP_ONLY.to_owned()))
             }
-            "shared" | "rshared" | "slave" | "rslave" => refuse(swarm::NO_PROPAGATION),
+
             "nocopy" => refuse(swarm::ALWAYS_COPIES),
             _ => refuse("write ro or rw"),
         }
     }
+}
+
+/// The directory of a bind mount that nodes create at the service's first start. Without `create_host_path` that is a
+/// relative one which is missing beside the file too. A missing file, or a directory that is only read, is a mistake.
+pub(super) fn new_directory<'m>(
+    mount: &'m Mount,
+    may_create: Option<bool>,
+    key: &str,
+    notes: &Notes<'_>,
+) -> Option<&'m String> {
+    let MountSource::Bind(path) = &mount.source else { return None };
+    let is_file = |path: &str| {
+        Path::new(path)
+            .extension()
+            .is_some_and(|it| it != "d" && it.as_encoded_bytes().iter().any(u8::is_ascii_alphabetic))
+    };
+    if may_create == Some(true) || !notes.is_relative(path) {
+        return may_create.unwrap_or_default().then_some(path);
+    }
+    if may_create.is_some() || notes.source.may_exist(path.as_ref()) {
+        let how = format!(
+            "{path} is not copied and must exist on the node; to send files along, declare them under configs"
+        );
+        notes.remark(key, Verdict::Mapped(how));
+        return None;
+    }
+    let is_directory = !mount.read_only && !is_file(path) && !is_file(&mount.target);
+    let how = match is_directory {
+        true => format!("{path} is created on the node at the service's first start"),
+        false => format!(
+            "{path} is missing here and must exist on the node; to get a new directory, write bind: {{ create_host_path: true }}"
+        ),
+    };
+    notes.remark(key, Verdict::Mapped(how));
+    is_directory.then_some(path)
 }
 
 pub(super) fn bind(source: String, path: &str, service: &Section<'_>) -> MountSource {

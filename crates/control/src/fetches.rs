@@ -44,7 +44,8 @@ impl Fetch {
         let stays = |template: &TaskTemplate| template.placement.admits(node);
         let template =
             service.template_of(self.template).filter(|_| service.spec.update.pre_deploy.is_none());
-        template.filter(|new| stays(new)).into_iter().flat_map(|new| new.container.node_paths()).collect()
+        let paths = template.filter(|new| stays(new)).into_iter().flat_map(|new| new.container.node_paths());
+        paths.filter(|path| !service.spec.new_directories.contains(*path)).collect()
     }
 }
 

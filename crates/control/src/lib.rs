@@ -13,6 +13,7 @@
 //! `enforce`, `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, `upgrade`, [`certificates`],
 //! [`failover`], `explain` with `words`, `counted`, [`liveness`].
 
+pub mod autoscale;
 pub mod certificates;
 mod claims;
 mod control;

@@ -51,26 +51,26 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
     if is_unheard && !failover::is_filling(store, service) {
         tasks.extend(replicas().filter(|task| may_still_serve(store, task)));
     }
-    let mut endpoints: Vec<Endpoint> = tasks
-        .into_iter()
-        .filter_map(|task| {
-            Some(Endpoint {
-                task: task.id,
-                node: task.node?,
-                addresses: own_addresses(store, task),
-                targets: match targets.entry(task.template).or_insert_with(|| former_targets(service, task)) {
-                    former if former.is_empty() || store.is_current(task) => Vec::new(),
-                    former => former.clone(),
-                },
-                hostname: hostname(store, service, task).unwrap_or_default(),
-                is_unheard,
-                // The container may have opened further ports since its node was last heard.
-                listening: task.observed.listening.clone().filter(|_| !is_unheard),
-                attempt: task.observed.attempt,
-            })
+    let serving = |task: &Task| {
+        Some(Endpoint {
+            targets: match targets.entry(task.template).or_insert_with(|| former_targets(service, task)) {
+                former if former.is_empty() || store.is_current(task) => Vec::new(),
+                former => former.clone(),
+            },
+            is_unheard,
+            // The container may have opened further ports since its node was last heard.
+            listening: task.observed.listening.clone().filter(|_| !is_unheard),
+            ..endpoint(store, service, task)?
         })
-        .collect();
+    };
+    let mut endpoints: Vec<Endpoint> = tasks.into_iter().filter_map(serving).collect();
     endpoints.sort_by_key(|endpoint| endpoint.task);
+    let is_unready = |task: &&Task| {
+        is_addressable(store, task) && endpoints.binary_search_by_key(&task.id, |it| it.task).is_err()
+    };
+    let mut unready: Vec<Endpoint> =
+        replicas().filter(is_unready).filter_map(|task| endpoint(store, service, task)).collect();
+    unready.sort_by_key(|endpoint| endpoint.task);
     // It leaves a network with its last replica there, which a freeze may hold for days.
     for own in endpoints.iter().flat_map(|endpoint| &endpoint.addresses) {
         if addresses.iter().all(|known| known.network != own.network) {
@@ -90,7 +90,46 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         addresses,
         ports: service.spec.ports.iter().map(|port| with_version(store, port)).collect(),
         endpoints,
+        unready,
+        maintenance: service.maintenance.then(|| service.spec.maintenance_page.clone()),
     })
+}
+
+/// Where a replica runs and what it is called.
+fn endpoint(store: &Store, service: &Service, task: &Task) -> Option<Endpoint> {
+    let node = node_of(store, task)?;
+    let mut endpoint = Endpoint {
+        task: task.id,
+        node: node.id,
+        addresses: own_addresses(store, task),
+        attempt: task.observed.attempt,
+        is_leaving: task.desired != DesiredState::Running,
+        ..Endpoint::default()
+    };
+    let node_name = &node.facts.hostname;
+    let facts =
+        TaskFacts { service: &service.spec.name, slot: task.slot, task: task.id, node_name, node: node.id };
+    match service.template_of(task.template).and_then(|template| template.container.hostname.as_ref()) {
+        Some(declared) => {
+            // A name with a dot, or the node's, belongs to a machine of the site, which containers must still find.
+            let name = facts.fill(declared).to_ascii_lowercase();
+            let is_own = declared.contains(".Task.Name") || !name.contains('.') && !is_called(node, &name);
+            endpoint.hostname = if is_own { name } else { String::new() };
+        }
+        None if endpoint.addresses.is_empty() => {}
+        // Which one the container has was decided when it was created.
+        None => {
+            endpoint.generated_names = [false, true].map(|overlaps| facts.generated_hostname(overlaps)).into()
+        }
+    }
+    Some(endpoint)
+}
+
+/// Whether a replica's container runs with an address in a network, ready or not.
+fn is_addressable(store: &Store, task: &Task) -> bool {
+    !task.observed.addresses.is_empty()
+        && matches!(task.observed.state, TaskState::Running | TaskState::Stopping)
+        && node_of(store, task).is_some_and(|node| node.state != NodeState::Down)
 }
 
 /// Whether a task was healthy when its server went down. A workstation that is down is switched off.
@@ -108,18 +147,6 @@ fn own_addresses(store: &Store, task: &Task) -> Vec<NetworkAddress> {
             && Some(it.address.octets()[2]) == number
     };
     task.observed.addresses.iter().filter(is_own).copied().collect()
-}
-
-/// The host name by which a task is found in its networks. Not one with a dot, nor its node's:
-/// those name a machine of the site, which the other containers have to find still.
-fn hostname(store: &Store, service: &Service, task: &Task) -> Option<String> {
-    let declared = service.template_of(task.template)?.container.hostname.as_ref()?;
-    let node = store.node(task.node?)?;
-    let node_name = &node.facts.hostname;
-    let facts =
-        TaskFacts { service: &service.spec.name, slot: task.slot, task: task.id, node_name, node: node.id };
-    let name = facts.fill(declared).to_ascii_lowercase();
-    (!name.contains('.') && !is_called(node, &name)).then_some(name)
 }
 
 fn is_called(node: &Node, name: &str) -> bool {

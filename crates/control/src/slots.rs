@@ -132,7 +132,7 @@ pub(crate) fn may_overlap(store: &Store, service: &Service, task: &Task) -> bool
 /// Whether a task can stay wanted while its node is down and its replacement starts.
 pub(crate) fn may_return(service: &Service, task: &Task) -> bool {
     service.job.is_none()
-        && service.spec.update.order != UpdateOrder::StopFirst
+        && service.rollout_policy().order != UpdateOrder::StopFirst
         && service.spec.template.container.lease.is_none()
         && !lease::has_one(service, task)
 }
@@ -269,7 +269,8 @@ pub(crate) fn stopped_in_freeze<'a>(pass: &Pass<'a>, service: &Service, slot: Sl
 /// How long it may take until a replica that was told to stop is known to be gone.
 pub(crate) fn stops_within(template: &TaskTemplate) -> Duration {
     let container = &template.container;
-    container.stop_grace() + container.drain() + SLACK
+    let hooks = if container.pre_stop.is_empty() { Duration::ZERO } else { container.stop_grace() };
+    container.drain() + hooks + container.stop_grace() + SLACK
 }
 
 /// Whether a slot is among the first of its service: those that have the release, then the lowest
@@ -305,7 +306,7 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy, now: Cluste
             && !tasks(slot).any(|task| task.is_active() && is_healthy(store, task))
     };
     // No healthy replica could be stopped then, and the release may be what mends the others.
-    let last_allowed = service.spec.update.parallelism.saturating_sub(1) as usize;
+    let last_allowed = service.rollout_policy().parallelism.saturating_sub(1) as usize;
     let sick_first = !store.starts_first(service)
         && slots.iter().filter(|(.., slot)| is_sick(*slot)).nth(last_allowed).is_some();
     // One that was rejected, or the canary of a release that this one has superseded.
@@ -315,7 +316,7 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy, now: Cluste
     let some = policy.replicas.some_of(u32::try_from(slots.len()).unwrap_or(u32::MAX));
     // The last replicas that serve do not take the risk for one that has no place.
     let placed = slots.iter().filter(|(.., slot)| !newest(*slot).is_some_and(fits_nowhere)).count();
-    let has_spare = placed > some.max(service.spec.update.parallelism) as usize;
+    let has_spare = placed > some.max(service.rollout_policy().parallelism) as usize;
     // The release would fail there untried, or wait for days.
     let is_out_of_reach = |slot| {
         let is_frozen = |node| !service.overrides_freezes() && store.freeze_of(node, now).is_some();

@@ -36,6 +36,10 @@ use crate::{
 
 /// What the agent of a task needs to know about the data of the task's slot.
 pub fn slot_data(store: &Store, service: &Service, task: &Task) -> SlotData {
+    SlotData { new_directories: service.spec.new_directories.clone(), ..data_of_slot(store, service, task) }
+}
+
+fn data_of_slot(store: &Store, service: &Service, task: &Task) -> SlotData {
     if service.job.is_some() {
         return SlotData::default();
     }

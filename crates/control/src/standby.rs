@@ -13,7 +13,6 @@ use model::{
     message, policy,
     service::{
         RolloutState, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder,
-        container::Protocol,
         task::{PendingReason, Task},
     },
     status::Message,
@@ -48,7 +47,7 @@ pub(crate) fn park(pass: &mut Pass<'_>, service: &Service, old: &Task, successor
         && !shares_volumes
         && service.spec.keeps_standby_of(&template.container)
         && is_healthy(pass.store, old)
-        && has_connections(pass, service, service.spec.update.parallelism.into())
+        && has_connections(pass, service, service.rollout_policy().parallelism.into())
         && end(pass, service, old).is_ok();
     if keeps {
         pass.act(old.service, old.slot);
@@ -114,7 +113,8 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
         return Err(message!(StandbyEngineLost));
     }
     // A rollback brings back the order too; only with `auto` can it recall one beside the other.
-    let may_be_recalled = service.spec.update.order != UpdateOrder::StopFirst && pass.store.is_current(task);
+    let may_be_recalled =
+        service.rollout_policy().order != UpdateOrder::StopFirst && pass.store.is_current(task);
     if !pass.store.starts_first(service) && !may_be_recalled {
         return Err(message!(StandbyStopFirst));
     }
@@ -155,7 +155,7 @@ fn has_published_port(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     let mut published = pass.store.services().flat_map(|any| &any.spec.ports);
     !ports.is_empty()
         && node_of(pass.store, task).is_some_and(is_ingress)
-        && published.any(|port| ports.contains(&(port.published, Protocol::Tcp)))
+        && published.any(|port| ports.contains(&port.binding()))
 }
 
 /// Whether the containers of its node fit into the node's memory with all that they may take.

@@ -42,6 +42,8 @@ fn failed_over(world: &mut World, name: &str, [from, to]: [NodeId; 2]) -> Servic
         read_only: false,
         cache: false,
         shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
     });
     let (service, copy) = (world.create(spec), format!("{name}-copy"));
     for name in [name, copy.as_str()] {

@@ -125,7 +125,7 @@ fn spec(name: String, shape: &Shape) -> ServiceSpec {
     template.container.counted.retain(|_, count| *count > 0);
     if shape.port {
         template.container.ports =
-            vec![PortSpec { target: 80, published: 8_080, protocol: Default::default() }];
+            vec![PortSpec { target: 80, published: 8_080, protocol: Default::default(), address: None }];
     }
     if shape.pinned {
         template.placement.constraints.push("node.labels.on==yes".parse().expect("a constraint"));

@@ -661,10 +661,17 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
                 target: 80,
                 http: Some(http),
                 proxy_protocol: false,
+                ..IngressPort::default()
             });
         }
         "ingress" => {
-            let port = |published| IngressPort { published, target: 80, http: None, proxy_protocol: false };
+            let port = |published| IngressPort {
+                published,
+                target: 80,
+                http: None,
+                proxy_protocol: false,
+                ..IngressPort::default()
+            };
             spec.ports = value.parse().map(port).into_iter().collect();
         }
         "lease" => spec.template.container.lease = Some(duration(value, at)),
@@ -673,7 +680,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "port" => {
             let published = value.parse().expect(at);
             spec.template.container.ports =
-                vec![PortSpec { target: 80, published, protocol: Default::default() }];
+                vec![PortSpec { target: 80, published, protocol: Default::default(), address: None }];
         }
         "volume" | "cache" | "shared" | "reads" | "bind" => spec.template.container.mounts.push(Mount {
             source: if key == "bind" { MountSource::Bind } else { MountSource::Volume }(value.into()),
@@ -681,6 +688,8 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             read_only: key == "reads",
             cache: key == "cache",
             shared: key == "shared",
+            subpath: String::new(),
+            propagation: Default::default(),
         }),
         "unpublish" => spec.template.container.ports.clear(),
         "unmount" => spec.template.container.mounts.clear(),
@@ -697,6 +706,9 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "max" => spec.template.placement.max_per_node = value.parse().expect(at),
         "hostname" => spec.template.container.hostname = Some(value.into()),
         "parallelism" => spec.update.parallelism = value.parse().expect(at),
+        "rollback-parallelism" => {
+            spec.update.rollback.get_or_insert_default().parallelism = Some(value.parse().expect(at))
+        }
         "start-first" => spec.update.order = UpdateOrder::StartFirst,
         "stop-first" => spec.update.order = UpdateOrder::StopFirst,
         "auto" => spec.update.order = UpdateOrder::Auto,

@@ -74,7 +74,13 @@ fn a_service_is_told_of_its_own_certificates_only() {
         let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
         spec.template.container.image = "web:1".into();
         let http = Some(HttpPort { tls, ..HttpPort::default() });
-        spec.ports = vec![IngressPort { published, target: 80, http, proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published,
+            target: 80,
+            http,
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
         world.create(spec);
         let why = Message::join(control::explain(&world.store, name)).to_string();
         assert!(why.contains("port 80 is taken"), "{why}");

@@ -9,6 +9,8 @@ pub mod operations;
 mod problems;
 mod service_units;
 pub mod swarm;
+pub mod text;
+pub mod typed;
 pub mod units;
 
 use std::time::Duration;
@@ -24,8 +26,10 @@ use model::{
 use serde_json::{Map, Value, json};
 
 use model::cluster::declared::Unit;
+use model::service::Mode;
 pub use problems::Problems;
 pub use service_units::SERVICE_UNITS;
+use typed::{Cause, Mismatch, from_tree};
 
 /// Why the bearer of a deploy token is given no declaration.
 pub const PARTIAL: &str = "a deploy token sees only a part of its service, and applying that would \
@@ -46,6 +50,11 @@ impl Loaded {
     /// Those that `newest` names, as in `secret/db`, are left open.
     pub fn over(&self, present: &ServiceSpec, newest: &[&str]) -> ServiceSpec {
         let mut spec = self.spec.clone();
+        if spec.autoscale.is_some()
+            && matches!((spec.mode, present.mode), (Mode::Replicated(1..), Mode::Replicated(_)))
+        {
+            spec.mode = present.mode;
+        }
         // An export has the count of its day; going back to that would replace all replicas.
         spec.template.force = spec.template.force.max(present.template.force);
         for (kind, mount) in spec.template.container.files_mut() {
@@ -68,7 +77,7 @@ pub fn read(mut tree: Value) -> Result<Loaded, Vec<Problem>> {
     check_fields(&tree, &default, &default, &mut Vec::new(), &mut problems);
     problems.finish(())?;
     let has_restart_condition = tree.pointer("/template/restart/condition").is_some();
-    let spec = serde_json::from_value(tree).map_err(|error| vec![Problem::invalid("", error)])?;
+    let spec = from_tree(tree).map_err(|error| vec![Problem::invalid("", error)])?;
     Ok(Loaded { spec, has_restart_condition })
 }
 
@@ -257,8 +266,9 @@ fn check_fields(
         }
         (Value::Object(fields), _) if place.last().is_some_and(|last| last == "env" || last == "labels") => {
             for (key, field) in fields {
-                let path = format!("{}.{key}", place.join("."));
-                try_alone(&json!({ key: field }), false, default, place, path, problems);
+                if let Err(error) = from_tree::<String>(field.clone()) {
+                    problems.add(&format!("{}.{key}", place.join(".")), error.inner());
+                }
             }
         }
         (Value::Array(items), Value::Array(_)) => {
@@ -292,11 +302,17 @@ fn try_alone(
         let fields = alone.pointer_mut(&parent).and_then(Value::as_object_mut);
         let said = if is_item { Value::Array(vec![part]) } else { part };
         fields.expect("its parent was found in the default").insert(last.clone(), said);
-        serde_json::from_value::<ServiceSpec>(alone).map(|spec| tree_of(&spec))
+        from_tree::<ServiceSpec>(alone).map(|spec| tree_of(&spec))
     };
     let tree = match read(value.clone()) {
         Ok(tree) => tree,
-        Err(error) => return problems.add(&path, error.to_string()),
+        Err(error) => {
+            // `path` ends at an item of a list, or at a field that is tried as a whole.
+            let depth = place.len() + usize::from(is_item);
+            let below = error.path().iter().skip(depth).map(ToString::to_string);
+            let parts: Vec<String> = below.chain([error.inner().to_string()]).collect();
+            return problems.add(&path, parts.join(": "));
+        }
     };
     let Some(Value::Object(kept)) = tree.pointer(&parent) else { return };
     match kept.get(last) {
@@ -311,7 +327,7 @@ fn try_alone(
 pub fn find_unknown(
     given: &Value,
     kept: &Value,
-    read: &dyn Fn(Value) -> serde_json::Result<Value>,
+    read: &dyn Fn(Value) -> Result<Value, Mismatch>,
     path: &mut String,
     problems: &mut Problems,
 ) {
@@ -344,8 +360,8 @@ pub fn find_unknown(
 }
 
 /// No field holds a fraction, so one that is known refuses it, and others are passed over.
-fn is_field(read: &dyn Fn(Value) -> serde_json::Result<Value>) -> bool {
-    read(json!(0.5)).is_err_and(|error| !error.to_string().starts_with("missing field"))
+fn is_field(read: &dyn Fn(Value) -> Result<Value, Mismatch>) -> bool {
+    read(json!(0.5)).is_err_and(|error| !matches!(error.inner(), Cause::Missing(_)))
 }
 
 fn unknown(known: &Map<String, Value>) -> String {
@@ -372,6 +388,37 @@ pub fn prune(value: &mut Value, default: &Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_in_quotes_and_keys_without_values_give_the_clean_declaration() {
+        let clean = json!({ "mode": { "replicated": 2 }, "ports": [{ "published": 8099, "target": 80 }], "movable": true });
+        let saved = json!({
+            "mode": { "replicated": "2" },
+            "ports": [{ "published": "8099", "target": 80.0 }],
+            "movable": "true",
+            "labels": null,
+            "template": { "container": { "env": null, "mounts": null, "resources": null } },
+        });
+        assert_eq!(read(saved).unwrap().spec, read(clean).unwrap().spec);
+    }
+
+    #[test]
+    fn a_value_of_another_type_is_told_in_plain_words_and_not_quoted() {
+        let container = |container: Value| json!({ "template": { "container": container } });
+        for (tree, says) in [
+            (container(json!({ "env": "PW=4711" })), "env: a mapping of keys to values is expected here"),
+            (container(json!({ "env": { "PW": 4711 } })), "env.PW: a text in quotes is expected here"),
+            (container(json!({ "args": "--password 4711" })), "args: a list is expected here"),
+            (
+                json!({ "ports": [{ "published": 471_100 }] }),
+                "ports[0]: published: a whole number from 0 to 65535",
+            ),
+            (json!({ "lost_after": 4711 }), "lost_after: a duration such as"),
+        ] {
+            let told = read(tree).unwrap_err()[0].to_string();
+            assert!(told.contains(says) && !told.contains("4711"), "{told}");
+        }
+    }
 
     #[test]
     fn field_that_is_not_stored_when_empty_is_known() {

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 pub use self::stacks::{DeployStack, StackDiff, Stacks, StartedDeployment};
-use crate::{Problems, find_unknown, read_units};
+use crate::{Problems, find_unknown, read_units, typed};
 
 /// Calls a macro with a row for each operation: its summary, method, path, handler, input and answer.
 ///
@@ -85,7 +85,7 @@ const DURATIONS: [&str; 4] = ["ttl", "life", "patience.server", "patience.workst
 pub fn read<T: Serialize + DeserializeOwned>(mut tree: Value) -> Result<T, Vec<Problem>> {
     let mut problems = Problems::default();
     read_units(&mut tree, |path| DURATIONS.contains(&path).then_some(Unit::Duration), &mut problems);
-    let input: T = serde_path_to_error::deserialize(&tree).map_err(|error| {
+    let input: T = typed::from_tree(tree.clone()).map_err(|error| {
         vec![Problem::invalid(error.path().to_string().trim_start_matches('.'), error.inner())]
     })?;
     let kept = serde_json::to_value(&input).expect("an input is plain data");
@@ -93,7 +93,7 @@ pub fn read<T: Serialize + DeserializeOwned>(mut tree: Value) -> Result<T, Vec<P
     let read_with = |part: Value| {
         let mut whole = kept.clone();
         merge(&mut whole, part);
-        serde_json::to_value(T::deserialize(whole)?)
+        typed::whole::<T>(whole)
     };
     find_unknown(&tree, &kept, &read_with, &mut String::new(), &mut problems);
     problems.finish(input)

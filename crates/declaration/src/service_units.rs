@@ -4,11 +4,13 @@ use model::cluster::declared::Unit;
 
 /// The fields of a service that people write with a unit, by their paths.
 pub const SERVICE_UNITS: &[(&str, Unit)] = &[
+    ("autoscale.down_after", Unit::Duration),
     ("failover.after", Unit::Duration),
     ("job.deadline", Unit::Duration),
     ("job.keep", Unit::Duration),
     ("lost_after", Unit::Duration),
     ("ports[].http.log", Unit::Share),
+    ("ports[].http.rate_limit.per", Unit::Duration),
     ("ports[].http.slow_start", Unit::Duration),
     ("ports[].http.timeout", Unit::Duration),
     ("ports[].http.try_timeout", Unit::Duration),
@@ -48,5 +50,7 @@ pub const SERVICE_UNITS: &[(&str, Unit)] = &[
     ("update.monitor", Unit::Duration),
     ("update.pre_deploy.timeout", Unit::Duration),
     ("update.progress_deadline", Unit::Duration),
+    ("update.rollback.delay", Unit::Duration),
+    ("update.rollback.monitor", Unit::Duration),
     ("update.standby", Unit::Duration),
 ];

@@ -15,14 +15,16 @@ const MAX_FILLED: usize = 256;
 /// The most processes that Linux allows (`PID_MAX_LIMIT`), so the same as Docker's -1 for no limit.
 pub const UNLIMITED_PIDS: u32 = 1 << 22;
 
-/// What to write instead of a mount propagation other than `private`.
-pub const NO_PROPAGATION: &str =
-    "later mounts of the node do not reach a container, so mount each file system by its own path";
 /// What to write instead of a bind mount that treats its submounts differently.
 pub const ALWAYS_RECURSIVE: &str =
     "a bind mount includes its submounts, so remove the option or mount each directory by its own path";
 /// What to write instead of `nocopy`.
 pub const ALWAYS_COPIES: &str = "an empty volume gets the image's files at its target, so remove nocopy or choose a target that is empty in the image";
+
+/// The replicas that a rollout replaces at once, where 0 means all.
+pub fn parallelism(count: u32) -> u32 {
+    if count == 0 { 1_000 } else { count }
+}
 
 /// What a node is in a Swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,7 +108,7 @@ pub fn is_host_mode(text: &str) -> Result<bool, String> {
 pub fn network_option(name: &str) -> Result<&'static str, String> {
     match name {
         "encrypted" => Ok("traffic between nodes is always encrypted"),
-        "com.docker.network.driver.mtu" => Ok("networks have the MTU of each node's engine"),
+        "com.docker.network.driver.mtu" => Ok("networks have the MTU of each node's link"),
         _ => Err(format!(
             "option \"{name}\" is not supported; remove it, or make the network internal to isolate it"
         )),

@@ -253,6 +253,7 @@ impl Manager {
             self.routing.order_certificates(&self.raft, &mut self.effects, &self.pki);
             self.scheduler.decide(&self.raft, &mut self.effects, &self.agents);
             self.with_parts(|api, parts| api.deploy_stacks(parts));
+            self.with_parts(|api, parts| api.autoscale(parts));
         }
 
         self.with_parts(|api, parts| api.admit_stacks(parts));

@@ -59,6 +59,13 @@ pub struct MeshConfig {
     /// Addresses of containers of this node that belong to a stack, with its name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stacks: Vec<(Ipv4Addr, String)>,
+    /// This node's running containers that stand by or are being stopped. They are reached only at their own addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leaving: Vec<LocalTask>,
+    /// A service may need the node's port 53, so the node's resolver listens on
+    /// [another port](crate::names::MOVED_DNS_PORT). Once set, this stays set: each move loses a few queries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub frees_dns_port: bool,
 }
 
 /// Agent to mesh.

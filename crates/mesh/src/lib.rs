@@ -16,6 +16,7 @@ pub mod http1;
 pub mod names;
 pub mod peer_stream;
 pub mod proxy_protocol;
+pub mod rate_limit;
 pub mod reconnects;
 pub mod retry;
 pub mod table;

@@ -1,6 +1,7 @@
 //! What a container's question for a name is answered.
 //!
-//! A service's own address never changes, so its answer may be kept for a while; that of `tasks.NAME` changes with the replicas.
+//! A service's own address never changes, so its answer may be kept for a while; those of `tasks.NAME` (ready replicas) and
+//! `peers.NAME` (starting ones too) change with the replicas.
 //! So does that of a replica's host name, which counts only where no service has the name.
 //! A name of one label that is not ours is answered "no" at once: asking outside would take seconds and could only mislead. A
 //! question for IPv6 of a name that has only IPv4 is answered "nothing of this kind", else C libraries give the name up.
@@ -8,6 +9,11 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use crate::table::{Names, Network, Table};
+
+/// The port to which containers send their queries.
+pub const DNS_PORT: u16 = 53;
+/// Where the resolver listens on a node whose port 53 is for a service. Packet rules lead the queries there.
+pub const MOVED_DNS_PORT: u16 = 7423;
 
 /// A service's address may be kept this long.
 const SERVICE_TTL: Duration = Duration::from_secs(30);
@@ -69,7 +75,7 @@ pub fn resolve(
     let own = networks.clone().filter_map(|network| network.by_stack.get(stack?));
     let all = networks.clone().map(|network| &network.names);
     // Its own `db` is in other networks by now, and it has yet to follow.
-    let has_left = |names: &Names| names.left.contains(name.strip_prefix("tasks.").unwrap_or(&name));
+    let has_left = |names: &Names| names.left.contains(listed_service(&name).unwrap_or(&name));
     let found = look_up(own.clone(), &name, random)
         .or_else(|| look_up(all, &name, random).filter(|_| !own.clone().any(has_left)));
     match found {
@@ -89,7 +95,8 @@ fn look_up<'a>(
     random: u64,
 ) -> Option<(Vec<Ipv4Addr>, Duration)> {
     let find = |name: &str| known.clone().find_map(|names| names.services.get(name));
-    let found = match name.strip_prefix("tasks.").and_then(find) {
+    let found = match listed_service(name).and_then(find) {
+        Some(service) if name.starts_with("peers.") => Some((rotated(&service.peers, random), TASKS_TTL)),
         Some(service) => Some((rotated(&service.tasks, random), TASKS_TTL)),
         // A name or an alias may begin with `tasks.` itself.
         None => find(name).map(|service| (service.address.into_iter().collect(), SERVICE_TTL)),
@@ -100,10 +107,14 @@ fn look_up<'a>(
     })
 }
 
+/// The service in `tasks.NAME` or `peers.NAME`.
+fn listed_service(name: &str) -> Option<&str> {
+    name.strip_prefix("tasks.").or_else(|| name.strip_prefix("peers."))
+}
+
 /// Names that nobody outside could know.
 fn is_ours(name: &str) -> bool {
-    !name.is_empty() && !name.contains('.')
-        || name.strip_prefix("tasks.").is_some_and(|rest| !rest.contains('.'))
+    !name.is_empty() && !name.contains('.') || listed_service(name).is_some_and(|rest| !rest.contains('.'))
 }
 
 /// Whether it asks for the name of an address in one of our networks. Servers that look up their
@@ -143,6 +154,7 @@ mod tests {
             internal,
         };
         let ispyb = Name {
+            peers: Vec::new(),
             address: Some(Ipv4Addr::new(10, 20, 255, 1)),
             tasks: (2..5).map(|last| Ipv4Addr::new(10, 20, 3, last)).collect(),
         };
@@ -177,7 +189,7 @@ mod tests {
         network
             .names
             .services
-            .insert("tasks.site.example".into(), Name { address: Some(address), tasks: Vec::new() });
+            .insert("tasks.site.example".into(), Name { address: Some(address), ..Name::default() });
         let reply = resolve(&Table::default(), &network, HERE.into(), "tasks.site.example", Kind::A, 0);
         assert_eq!(reply, Reply::Addresses { addresses: vec![address], ttl: SERVICE_TTL });
     }

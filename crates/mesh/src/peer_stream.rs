@@ -5,7 +5,7 @@
 //! | bytes | what |
 //! |---|---|
 //! | 0 | version of this format |
-//! | 1 | what is wanted: a task, no more streams on this connection, or the reset of a stream |
+//! | 1 | what is wanted: a task (see [`Kind`]), no more streams on this connection, or the reset of a stream |
 //! | 2-9 | task; of a reset, bytes 2-5 are the stream |
 //! | 10-11 | the container's port |
 //! | 12-27 | the client's address (IPv4 mapped into IPv6) |
@@ -24,6 +24,19 @@ const VERSION: u8 = 1;
 const OPEN: u8 = 0;
 const RETIRE: u8 = 1;
 const RESET: u8 = 2;
+const DIRECT: u8 = 3;
+const DATAGRAMS: u8 = 4;
+
+/// What a stream to a task carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A TCP connection that only a replica in rotation takes.
+    Service,
+    /// A TCP connection to a container's own address, which it takes for as long as it runs.
+    Direct,
+    /// The datagrams of one UDP client, each after its length in two bytes.
+    Datagrams,
+}
 
 /// What a stream is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +49,8 @@ pub enum Header {
         port: u16,
         /// Who asks.
         client: SocketAddr,
+        /// What it carries.
+        kind: Kind,
     },
     /// The sender's process is about to end: open further streams on another connection.
     Retire,
@@ -71,8 +86,12 @@ impl Header {
                 bytes[1] = RESET;
                 bytes[2..6].copy_from_slice(&stream.to_be_bytes());
             }
-            Self::Open { task, port, client } => {
-                bytes[1] = OPEN;
+            Self::Open { task, port, client, kind } => {
+                bytes[1] = match kind {
+                    Kind::Service => OPEN,
+                    Kind::Direct => DIRECT,
+                    Kind::Datagrams => DATAGRAMS,
+                };
                 bytes[2..10].copy_from_slice(&task.0.to_be_bytes());
                 bytes[10..12].copy_from_slice(&port.to_be_bytes());
                 bytes[12..28].copy_from_slice(&mapped(client.ip()).octets());
@@ -93,7 +112,12 @@ impl Header {
             RESET => {
                 Some(Self::Reset { stream: u32::from_be_bytes([bytes[2], bytes[3], bytes[4], bytes[5]]) })
             }
-            OPEN => {
+            code @ (OPEN | DIRECT | DATAGRAMS) => {
+                let kind = match code {
+                    OPEN => Kind::Service,
+                    DIRECT => Kind::Direct,
+                    _ => Kind::Datagrams,
+                };
                 let address: [u8; 16] = bytes[12..28].try_into().expect("sixteen bytes");
                 let ip = Ipv6Addr::from(address).to_canonical();
                 let task = u64::from_be_bytes(bytes[2..10].try_into().expect("eight bytes"));
@@ -101,6 +125,7 @@ impl Header {
                     task: TaskId(task),
                     port: short(10),
                     client: SocketAddr::new(ip, short(28)),
+                    kind,
                 })
             }
             _ => None,
@@ -143,8 +168,12 @@ mod tests {
 
     #[test]
     fn a_header_reads_back() {
-        for client in ["10.1.2.3:4567", "[2001:db8::1]:9"] {
-            let header = Header::Open { task: TaskId(77), port: 8080, client: client.parse().unwrap() };
+        for (client, kind) in [
+            ("10.1.2.3:4567", Kind::Service),
+            ("[2001:db8::1]:9", Kind::Direct),
+            ("10.1.2.3:1", Kind::Datagrams),
+        ] {
+            let header = Header::Open { task: TaskId(77), port: 8080, client: client.parse().unwrap(), kind };
             assert_eq!(Header::decode(&header.encode()), Some(header));
         }
         for header in [Header::Retire, Header::Reset { stream: 70_001 }] {

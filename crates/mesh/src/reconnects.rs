@@ -183,6 +183,7 @@ mod tests {
             is_unheard: false,
             listening: listening.map(Box::from),
             attempt,
+            ..Endpoint::default()
         };
         let route = ServiceRoute {
             service: APP.service,

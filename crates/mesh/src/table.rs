@@ -8,8 +8,11 @@ use std::{
     time::Duration,
 };
 
+use ipnet::IpNet;
 use model::{
+    hash::Fnv,
     id::{NetworkId, NodeId, ServiceId, TaskId},
+    service::container::Protocol,
     traffic::route::{
         Endpoint, HttpPort, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, PortTls, RouteVersion,
         ServiceRoute,
@@ -43,6 +46,10 @@ pub struct Table {
     pub version: RouteVersion,
     /// Published ports, of an ingress node.
     pub ports: BTreeMap<u16, Port>,
+    /// Its published UDP ports.
+    pub udp_ports: BTreeMap<u16, PortRoute>,
+    /// See [`MeshConfig::frees_dns_port`].
+    pub frees_dns_port: bool,
     /// Networks of this node's containers, with the names that are asked there.
     pub networks: Vec<Network>,
     /// Other nodes.
@@ -72,6 +79,8 @@ pub struct Table {
     /// This node's tasks, by the first address of their containers.
     by_address: BTreeMap<Ipv4Addr, TaskId>,
     locals: BTreeMap<TaskId, LocalTask>,
+    /// See [`MeshConfig::leaving`].
+    leaving: BTreeMap<TaskId, LocalTask>,
     /// Those of them that the managers' table has in rotation, and that are
     /// [`unready`](LocalTask::unready).
     withdrawn: BTreeSet<TaskId>,
@@ -96,6 +105,8 @@ pub struct Service {
     pub cookie: String,
     /// Who takes new connections and requests.
     pub endpoints: Vec<Replica>,
+    /// See [`ServiceRoute::maintenance`].
+    pub maintenance: Option<Arc<str>>,
 }
 
 /// A task of a service that takes traffic.
@@ -111,13 +122,15 @@ pub struct Replica {
     pub opaque: String,
     /// What cookies said of it that still count; a client that comes with one is given another.
     pub former: Option<String>,
+    /// The client has named its container's address, so readiness does not matter.
+    pub is_direct: bool,
 }
 
 /// A published port.
 #[derive(Debug)]
 pub enum Port {
     /// Connection by connection.
-    Tcp(TcpRoute),
+    Tcp(PortRoute),
     /// Request by request.
     Http(HttpRoutes),
 }
@@ -131,15 +144,17 @@ pub struct Target {
     former: Vec<(TaskId, u16)>,
 }
 
-/// Where a published port's connections go.
+/// Where a published port's connections or datagrams go.
 #[derive(Debug)]
-pub struct TcpRoute {
+pub struct PortRoute {
     /// To which service.
     pub service: Arc<Service>,
     /// To which port of the container.
     pub target: Target,
     /// Whether a connection begins with a PROXY protocol header.
     pub proxy_protocol: bool,
+    /// The clients that may connect; empty: all.
+    pub allow: Vec<IpNet>,
 }
 
 /// Where a published port's requests go.
@@ -162,6 +177,10 @@ pub struct HttpRoute {
     pub settings: HttpPort,
     /// What of its requests the access log says; `None`: nothing.
     pub log: Option<Arc<AccessRules>>,
+    /// The clients that may send requests; empty: all.
+    pub allow: Vec<IpNet>,
+    /// Tells it from other routes, in all tables.
+    pub key: u64,
 }
 
 /// A network with its names.
@@ -195,6 +214,8 @@ pub struct Name {
     pub address: Option<Ipv4Addr>,
     /// Its endpoints' addresses.
     pub tasks: Vec<Ipv4Addr>,
+    /// The addresses of its replicas, ready or not, that are not leaving.
+    pub peers: Vec<Ipv4Addr>,
 }
 
 /// How a task is reached from here.
@@ -227,6 +248,8 @@ impl Table {
             outbound: config.table.outbound || config.listen.is_none(),
             locals: config.locals.iter().map(|local| (local.task, local.clone())).collect(),
             networks: config.table.networks.iter().map(Network::new).collect(),
+            leaving: config.leaving.iter().map(|local| (local.task, local.clone())).collect(),
+            frees_dns_port: config.frees_dns_port,
             by_address: config.locals.iter().map(|local| (local.address, local.task)).collect(),
             members: config
                 .members
@@ -273,7 +296,8 @@ impl Table {
 
     /// How a replica is reached; `None` when its container should run here and does not.
     pub fn reach(&self, replica: &Replica, own: NodeId) -> Option<Reach> {
-        match self.local(replica.task) {
+        let local = if replica.is_direct { self.container(replica.task) } else { self.local(replica.task) };
+        match local {
             Some(local) => Some(Reach::Local(local.address)),
             None => (replica.node != own).then_some(Reach::Remote(replica.node)),
         }
@@ -292,6 +316,11 @@ impl Table {
     /// The container of one of this node's tasks, if it takes traffic.
     pub fn local(&self, task: TaskId) -> Option<&LocalTask> {
         self.locals.get(&task).filter(|local| !local.unready)
+    }
+
+    /// The running container of one of this node's tasks, ready or not.
+    pub fn container(&self, task: TaskId) -> Option<&LocalTask> {
+        self.locals.get(&task).or_else(|| self.leaving.get(&task))
     }
 
     /// This node's task whose container has that address.
@@ -369,18 +398,42 @@ impl Table {
         local.filter(|local| service.endpoints.is_empty() || self.withdrawn.contains(&local.task))
     }
 
+    /// The same as a service of that one replica.
+    pub fn itself(&self, address: Ipv4Addr, source: Ipv4Addr) -> Option<Arc<Service>> {
+        let LocalTask { task, service, .. } = *self.calls_itself(address, source)?;
+        let replica = Replica {
+            task,
+            service,
+            node: NodeId::default(),
+            opaque: String::new(),
+            former: None,
+            is_direct: true,
+        };
+        Some(Arc::new(Service {
+            endpoints: vec![replica],
+            ..self.service(service)?.clone_without_endpoints()
+        }))
+    }
+
     /// Nodes to which traffic of this one may go.
     pub fn destinations(&self) -> BTreeSet<NodeId> {
         let services = self.virtuals.values().chain(self.containers.values()).map(|(_, service)| service);
-        let published = self.ports.values().flat_map(Port::services);
+        let published = self.published();
         services.chain(published).flat_map(|service| service.endpoints.iter().map(|r| r.node)).collect()
     }
 
     /// Every service that something leads to.
     pub fn services(&self) -> BTreeSet<ServiceId> {
         let named = self.virtuals.values().chain(self.containers.values()).map(|(_, service)| service.id);
-        let published = self.ports.values().flat_map(Port::services).map(|service| service.id);
+        let published = self.published().map(|service| service.id);
         named.chain(published).collect()
+    }
+
+    fn published(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.ports
+            .values()
+            .flat_map(Port::services)
+            .chain(self.udp_ports.values().map(|route| &route.service))
     }
 
     /// A route with this node's containers as they are now. The managers' table may be old: after a
@@ -391,7 +444,7 @@ impl Table {
             let Some(here) = networks.find(|network| network.is_local(told.address)) else {
                 return Some(*told);
             };
-            let first = &self.locals.get(&task)?.address;
+            let first = &self.container(task)?.address;
             let mut all = self.members.get(first).into_iter().flatten().chain([first]);
             Some(NetworkAddress { address: *all.find(|own| here.is_local(**own))?, ..*told })
         };
@@ -399,12 +452,12 @@ impl Table {
         let is_true = |it: &Endpoint| {
             !is_unready(it.task) && it.addresses.iter().all(|told| present(it.task, told) == Some(*told))
         };
-        if route.endpoints.iter().all(is_true) {
+        if route.replicas().all(is_true) {
             return Cow::Borrowed(route);
         }
         let mut route = route.clone();
-        route.endpoints.retain(|endpoint| !is_unready(endpoint.task));
-        for Endpoint { task, addresses, .. } in &mut route.endpoints {
+        route.unready.extend(route.endpoints.extract_if(.., |endpoint| is_unready(endpoint.task)));
+        for Endpoint { task, addresses, .. } in route.endpoints.iter_mut().chain(&mut route.unready) {
             *addresses = addresses.iter().filter_map(|told| present(*task, told)).collect();
         }
         Cow::Owned(route)
@@ -424,9 +477,7 @@ impl Table {
         for own in &route.addresses {
             self.virtuals.insert(own.address, (own.network, service.clone()));
         }
-        for (endpoint, replica) in route.endpoints.iter().zip(&service.endpoints) {
-            self.add_containers(endpoint, replica, &service);
-        }
+        route.replicas().for_each(|endpoint| self.add_container(endpoint, &service));
         for network in &mut self.networks {
             network.add(route);
         }
@@ -437,10 +488,29 @@ impl Table {
         }
     }
 
-    fn add_containers(&mut self, endpoint: &Endpoint, replica: &Replica, service: &Service) {
+    fn add_container(&mut self, endpoint: &Endpoint, service: &Service) {
         for own in &endpoint.addresses {
-            let alone = Service { endpoints: vec![replica.clone()], ..service.clone_without_endpoints() };
-            self.containers.insert(own.address, (own.network, Arc::new(alone)));
+            let (task, node) = (endpoint.task, endpoint.node);
+            let replica = Replica {
+                task,
+                service: service.id,
+                node,
+                opaque: String::new(),
+                former: None,
+                is_direct: true,
+            };
+            let alone = || {
+                (
+                    own.network,
+                    Arc::new(Service { endpoints: vec![replica], ..service.clone_without_endpoints() }),
+                )
+            };
+            // The report of a replica that has ended may still name an address that another one has now.
+            if !endpoint.is_leaving {
+                self.containers.insert(own.address, alone());
+            } else {
+                self.containers.entry(own.address).or_insert_with(alone);
+            }
         }
     }
 
@@ -452,12 +522,25 @@ impl Table {
         service: &Arc<Service>,
         problems: &mut Vec<String>,
     ) {
+        let plain = || PortRoute {
+            service: service.clone(),
+            target: target.clone(),
+            proxy_protocol: port.proxy_protocol,
+            allow: port.allow.clone(),
+        };
+        if port.protocol == Protocol::Udp {
+            let holder = &self.udp_ports.entry(port.published).or_insert_with(plain).service;
+            if holder.id != service.id {
+                problems.push(format!(
+                    "port {}/udp of {}: taken by {}",
+                    port.published, service.name, holder.name
+                ));
+            }
+            return;
+        }
         let fresh = |settings: &Option<HttpPort>| match settings {
             Some(_) => Port::Http(HttpRoutes::default()),
-            None => {
-                let (service, target) = (service.clone(), target.clone());
-                Port::Tcp(TcpRoute { service, target, proxy_protocol: port.proxy_protocol })
-            }
+            None => Port::Tcp(plain()),
         };
         let is_new = !self.ports.contains_key(&port.published);
         let held = self.ports.entry(port.published).or_insert_with(|| fresh(&port.http));
@@ -465,7 +548,14 @@ impl Table {
         match (held, &port.http) {
             (Port::Tcp(_), None) if is_new => {}
             (Port::Http(routes), Some(settings)) => {
+                let mut key = Fnv::new();
+                key.write(
+                    format!("{} {} {:?}{}", service.id, port.published, settings.hosts, settings.path)
+                        .as_bytes(),
+                );
                 let route = HttpRoute {
+                    allow: port.allow.clone(),
+                    key: key.finish(),
                     service: service.clone(),
                     target,
                     settings: settings.clone(),
@@ -510,6 +600,7 @@ impl Service {
             node: endpoint.node,
             opaque: (seals.present)(route.service, endpoint.task),
             former: seals.former.map(|former| former(route.service, endpoint.task)),
+            is_direct: false,
         };
         // No task has the id 0: what is sealed here is the service alone.
         let tag: String = (seals.present)(route.service, TaskId(0)).chars().take(8).collect();
@@ -518,11 +609,18 @@ impl Service {
             name: route.name.clone(),
             cookie: format!("orch_{tag}"),
             endpoints: route.endpoints.iter().map(replica).collect(),
+            maintenance: route.maintenance.as_deref().map(Arc::from),
         }
     }
 
     fn clone_without_endpoints(&self) -> Self {
-        Self { id: self.id, name: self.name.clone(), cookie: self.cookie.clone(), endpoints: Vec::new() }
+        Self {
+            id: self.id,
+            name: self.name.clone(),
+            cookie: self.cookie.clone(),
+            endpoints: Vec::new(),
+            maintenance: None,
+        }
     }
 
     /// The replica that a cookie names, if it still takes requests.
@@ -646,19 +744,33 @@ impl Names {
         let name = Name {
             address: here(&route.addresses),
             tasks: route.endpoints.iter().filter_map(|endpoint| here(&endpoint.addresses)).collect(),
+            peers: route
+                .replicas()
+                .filter(|it| !it.is_leaving)
+                .filter_map(|it| here(&it.addresses))
+                .collect(),
         };
         if name == Name::default() {
             return false;
         }
-        for endpoint in route.endpoints.iter().filter(|endpoint| !endpoint.hostname.is_empty()) {
+        // Of replicas with one name, the ready ones have it, else the starting ones, else those that leave.
+        let unready =
+            |is_leaving| route.unready.iter().filter(move |it| it.is_leaving == is_leaving).collect();
+        let ranks: [Vec<&Endpoint>; 3] = [route.endpoints.iter().collect(), unready(false), unready(true)];
+        let mut named = BTreeMap::new();
+        for (rank, endpoint) in
+            ranks.iter().enumerate().flat_map(|(rank, all)| all.iter().map(move |it| (rank, it)))
+        {
             let Some(address) = here(&endpoint.addresses) else { continue };
-            if self.absent.get(&endpoint.hostname) == Some(&route.stack) {
-                self.absent.remove(&endpoint.hostname);
-                self.hosts.remove(&endpoint.hostname);
+            for host in endpoint.host_names().filter(|host| *named.entry(*host).or_insert(rank) == rank) {
+                if self.absent.get(host) == Some(&route.stack) {
+                    self.absent.remove(host);
+                    self.hosts.remove(host);
+                }
+                let (first, addresses) =
+                    self.hosts.entry(host.clone()).or_insert((route.service, Vec::new()));
+                addresses.extend((*first == route.service).then_some(address));
             }
-            let (first, addresses) =
-                self.hosts.entry(endpoint.hostname.clone()).or_insert((route.service, Vec::new()));
-            addresses.extend((*first == route.service).then_some(address));
         }
         for host in &route.absent_hosts {
             self.hosts.entry(host.clone()).or_insert_with(|| {

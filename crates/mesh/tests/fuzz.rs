@@ -120,7 +120,13 @@ fn fuzz_answers() {
             let mut out = Vec::new();
             answer.forward(
                 &mut out,
-                Added { cookie: Some("c=1"), date: Some("now"), connection: Some("close"), is_old: false },
+                Added {
+                    cookie: Some("c=1"),
+                    date: Some("now"),
+                    connection: Some("close"),
+                    is_old: false,
+                    headers: None,
+                },
             );
             let fields = fields(&out);
             let (lengths, chunked) = (count(&fields, "content-length"), count(&fields, "transfer-encoding"));

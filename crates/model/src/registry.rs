@@ -7,8 +7,7 @@
 //! image of that registry that the node is to run.
 //!
 //! An image whose name tells no registry, such as `lab/web:1`, is first of all one that the nodes
-//! have. What else such a name means is an administrator's word ([`DefaultRegistry`]): somebody
-//! else may have published another image under it.
+//! have. Otherwise it comes from the [`DefaultRegistry`].
 
 use std::{borrow::Cow, fmt};
 
@@ -208,8 +207,7 @@ pub type Registry = Declared<RegistrySpec>;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum DefaultRegistry {
-    /// Nobody has said: at [`HUB`]. So it is in clusters that version 0.2 founded, whose services
-    /// may rely on it.
+    /// Nobody has said: at [`HUB`], except for a repository of which some node has an image that was loaded or built there.
     #[default]
     Undeclared,
     /// Nowhere.
@@ -239,6 +237,27 @@ impl DefaultRegistry {
     }
 }
 
+/// The repository of an image without a registry, such as `lab/web` or `nginx`.
+pub fn short_repository(image: &str) -> Option<&str> {
+    let path = ImageName::parse(image).filter(|_| !tells_registry(image))?.path;
+    Some(path.strip_prefix("library/").unwrap_or(path))
+}
+
+/// The user name by which Docker's credential helpers mark an identity token.
+pub const TOKEN_USER: &str = "<token>";
+
+/// The login for a registry in a [pull secret](crate::service::ServiceSpec::pull_secret).
+pub fn login_in(secret: &Clear, host: &str) -> Option<Login> {
+    let mut lines =
+        std::str::from_utf8(secret.reveal()).ok()?.lines().filter_map(|line| line.split_once(' '));
+    let (username, password) =
+        lines.find(|(of, _)| canonical_host(of).eq_ignore_ascii_case(host))?.1.split_once(':')?;
+    Some(match username {
+        TOKEN_USER => Login::Token(Secret::new(password)),
+        _ => Login::Password { username: username.to_owned(), password: Secret::new(password) },
+    })
+}
+
 /// Whether an image's name says which registry it is from.
 pub fn tells_registry(image: &str) -> bool {
     image.split_once('/').is_some_and(|(host, _)| is_host(host))
@@ -253,8 +272,8 @@ pub fn full_name(image: &str) -> String {
 pub fn where_from(image: &str) -> String {
     let name = full_name(image);
     format!(
-        "its name tells no registry: write {name} if it is Docker Hub's, load it on the nodes, or declare where such images are from \
-         (orchctl registry default)"
+        "its name tells no registry, and the cluster has no default registry or has images of that name that were loaded by hand: \
+         load it on the nodes, or write {name} if it is Docker Hub's"
     )
 }
 

@@ -300,8 +300,14 @@ pub(crate) fn signal(text: &str) -> Result<(), String> {
 }
 
 /// The templates that an agent fills in.
-pub(crate) const TEMPLATES: [&str; 5] =
-    ["{{.Service.Name}}", "{{.Task.Slot}}", "{{.Task.ID}}", "{{.Node.Hostname}}", "{{.Node.ID}}"];
+pub(crate) const TEMPLATES: [&str; 6] = [
+    "{{.Service.Name}}",
+    "{{.Task.Slot}}",
+    "{{.Task.ID}}",
+    "{{.Node.Hostname}}",
+    "{{.Node.ID}}",
+    "{{.Task.Name}}",
+];
 
 /// The first thing in braces that no agent fills in.
 pub(crate) fn unknown_template(text: &str) -> Option<&str> {

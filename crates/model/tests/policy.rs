@@ -58,6 +58,8 @@ fn bind(source: &str, read_only: bool) -> impl Fn(&mut ServiceSpec) {
             read_only,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         spec.template.container.mounts.push(mount);
     }
@@ -151,7 +153,15 @@ const RULES: &[Rule] = &[
     ),
     (
         "forbid.ports",
-        |s| s.ports = vec![IngressPort { published: 80, target: 80, http: None, proxy_protocol: false }],
+        |s| {
+            s.ports = vec![IngressPort {
+                published: 80,
+                target: 80,
+                http: None,
+                proxy_protocol: false,
+                ..IngressPort::default()
+            }]
+        },
         |p| p.forbid.ports = vec!["1-1023".parse().expect("ports")],
         |p| p.grants.ports = vec!["80".parse().expect("a port")],
     ),
@@ -159,7 +169,7 @@ const RULES: &[Rule] = &[
         "forbid.ports",
         |s| {
             s.template.container.ports =
-                vec![PortSpec { target: 53, published: 53, protocol: Default::default() }]
+                vec![PortSpec { target: 53, published: 53, protocol: Default::default(), address: None }]
         },
         |p| p.forbid.ports = vec!["53".parse().expect("a port")],
         |p| p.grants.ports = vec!["1-100".parse().expect("ports")],

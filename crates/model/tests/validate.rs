@@ -48,11 +48,19 @@ fn check(path: &str, says: &str, change: impl FnOnce(&mut ServiceSpec)) {
 }
 
 fn port(target: u16, published: u16) -> PortSpec {
-    PortSpec { target, published, protocol: Protocol::Tcp }
+    PortSpec { target, published, protocol: Protocol::Tcp, address: None }
 }
 
 fn mount(source: MountSource, target: &str) -> Mount {
-    Mount { source, target: target.into(), read_only: false, cache: false, shared: false }
+    Mount {
+        source,
+        target: target.into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }
 }
 
 fn bind(source: &str) -> MountSource {
@@ -420,11 +428,11 @@ fn an_unknown_template_with_spaces_is_warned_of_and_stays_valid() {
             spec.template.container.env.insert("A".into(), value.into());
         }
     };
-    for value in ["{{ .Task.Name }}", "{{ .Task.Slot }}-{{ .Task.Name}}", "{{ .Values.x }} {{.Task.Name}}"] {
+    for value in ["{{ .Task.Age }}", "{{ .Task.Slot }}-{{ .Task.Age}}", "{{ .Values.x }} {{.Task.Age}}"] {
         assert_eq!(with(set(value)), [], "0.2 took {value}");
         let warnings = lint(set(value));
         assert_eq!(paths(&warnings), ["template.container.env.A"], "{value}");
-        assert!(warnings[0].message.as_str().contains(".Task.Name"), "{}", warnings[0]);
+        assert!(warnings[0].message.as_str().contains(".Task.Age"), "{}", warnings[0]);
     }
     assert_eq!(lint(set("{{ .Task.Slot }} {{.Node.ID}} {{ .Values.x }} {{")), []);
 }
@@ -492,7 +500,13 @@ fn http_ports_of_the_ingress_nodes_say_what_their_log_writes() {
         move |spec: &mut ServiceSpec| {
             let mut http = HttpPort::default();
             change(&mut http);
-            let port = IngressPort { published: 80, target: 80, http: Some(http), proxy_protocol: false };
+            let port = IngressPort {
+                published: 80,
+                target: 80,
+                http: Some(http),
+                proxy_protocol: false,
+                ..IngressPort::default()
+            };
             spec.ports.push(port);
         }
     };
@@ -515,7 +529,7 @@ fn http_ports_of_the_ingress_nodes_say_what_their_log_writes() {
 }
 
 #[test]
-fn a_socket_that_nothing_can_link_to_has_a_directory_of_its_own() {
+fn docker_socket_can_be_mounted_in_a_read_only_container_and_beside_a_tmpfs() {
     let problems = |target: &str, read_only: bool, tmpfs: Option<&str>| {
         with(|spec| {
             let container = &mut spec.template.container;
@@ -528,8 +542,8 @@ fn a_socket_that_nothing_can_link_to_has_a_directory_of_its_own() {
     };
     let (usual, own) = (MountSource::DOCKER_SOCKET, "/run/docker/docker.sock");
     assert_eq!([problems(usual, false, None), problems(own, false, None)], [0, 0]);
-    assert_eq!([problems(usual, true, None), problems(own, true, None)], [1, 0]);
-    assert_eq!([problems(usual, false, Some("/run")), problems(own, false, Some("/run"))], [1, 0]);
+    assert_eq!([problems(usual, true, None), problems(own, true, None)], [0, 0]);
+    assert_eq!([problems(usual, false, Some("/run")), problems(own, false, Some("/run"))], [0, 0]);
 }
 
 #[test]
@@ -547,7 +561,15 @@ fn a_log_driver_names_no_socket_of_the_node_in_any_case() {
 fn an_octal_mode_of_a_tmpfs_that_is_written_as_a_decimal_number_is_warned_of() {
     let warnings = |mode| {
         let source = MountSource::Tmpfs(model::service::container::Tmpfs { mode, ..Default::default() });
-        let mount = Mount { source, target: "/t".into(), read_only: false, cache: false, shared: false };
+        let mount = Mount {
+            source,
+            target: "/t".into(),
+            read_only: false,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        };
         lint(|spec| spec.template.container.mounts.push(mount))
     };
     assert!(warnings(1777)[0].message.as_str().ends_with("write 1023"));

@@ -174,7 +174,10 @@ impl World {
             Action::Mesh(config) => self.tell_router(node, Said::Configure(config)),
             Action::DrainTask { task, .. } => self.tell_router(node, Said::Drain(task)),
             Action::OpenExec { stream, container, exec, .. } => self.open_exec(node, stream, container, exec),
-            Action::OpenLogs { .. } | Action::SearchLogs { .. } | Action::OpenStats { .. } => {}
+            Action::OpenLogs { .. }
+            | Action::SearchLogs { .. }
+            | Action::OpenStats { .. }
+            | Action::MeasureLoad { .. } => {}
             Action::Authority { bundle, renew } => self.node_follows(node, bundle, renew),
             Action::KeepFiles { task, files } => {
                 self.nodes[node].files.insert(task, files);
@@ -444,6 +447,7 @@ impl World {
         let containers = host.engine.list(cluster, host.node, now);
         let held = std::mem::take(&mut subscription.held);
         let facts = EngineFacts {
+            local_repositories: std::collections::BTreeSet::new(),
             version: "28.0".into(),
             api: "1.44".into(),
             cpu_millis: 4_000,

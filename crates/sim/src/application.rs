@@ -123,6 +123,8 @@ impl Application {
             read_only: *access == Access::Read,
             cache: false,
             shared: *access == Access::Share,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         let mut mounts: Vec<Mount> = volumes.iter().map(mount).collect();
         mounts.rotate_left(rng.below(volumes.len()));

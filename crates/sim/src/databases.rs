@@ -127,7 +127,15 @@ impl Databases {
         spec.template.container = ContainerSpec {
             image: "app:v1".into(),
             command: if name == SECONDARY { Behaviour::Secondary } else { Behaviour::Serve }.command(0),
-            mounts: vec![Mount { source, target, read_only: false, cache: false, shared: false }],
+            mounts: vec![Mount {
+                source,
+                target,
+                read_only: false,
+                cache: false,
+                shared: false,
+                subpath: String::new(),
+                propagation: Default::default(),
+            }],
             healthcheck: Some(healthcheck()),
             stop_grace: Some(self.rng.span(600, 2_000)),
             lease: failover.is_some().then(|| self.rng.span(10_000, 12_000)),

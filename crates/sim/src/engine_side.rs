@@ -195,6 +195,7 @@ pub(crate) fn describe(call: &EngineCall) -> String {
         EngineCall::Start { container } => format!("start {container}"),
         EngineCall::Stop { container, .. } => format!("stop {container}"),
         EngineCall::Remove { container, .. } => format!("remove {container}"),
+        EngineCall::RunHooks { container, .. } => format!("run hooks in {container}"),
         EngineCall::Diagnose { container, .. } => format!("diagnose {container}"),
         EngineCall::Inspect { container } => format!("inspect {container}"),
         EngineCall::ResolveImage { image, .. } => format!("resolve {image}"),

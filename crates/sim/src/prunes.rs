@@ -110,7 +110,15 @@ impl Prunes {
         spec.template.container = ContainerSpec {
             image: "app:v1".into(),
             command: Behaviour::Serve.command(0),
-            mounts: vec![Mount { source, target, read_only: false, cache: false, shared: false }],
+            mounts: vec![Mount {
+                source,
+                target,
+                read_only: false,
+                cache: false,
+                shared: false,
+                subpath: String::new(),
+                propagation: Default::default(),
+            }],
             stop_grace: Some(self.rng.span(600, 2_000)),
             ..ContainerSpec::default()
         };

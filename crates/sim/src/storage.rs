@@ -106,7 +106,15 @@ impl StorageWorkload {
         container.env.insert("TAG".into(), self.releases.to_string());
         let bind = |path: &str| {
             let (source, target) = (MountSource::Bind(path.into()), TARGET.into());
-            Mount { source, target, read_only: false, cache: false, shared: false }
+            Mount {
+                source,
+                target,
+                read_only: false,
+                cache: false,
+                shared: false,
+                subpath: String::new(),
+                propagation: Default::default(),
+            }
         };
         match self.place {
             Place::Directory => container.mounts.push(bind(LOCAL)),

@@ -398,6 +398,7 @@ impl Workload {
             template,
             update,
             ports: self.traffic.is_some().then(|| published(name)).into_iter().collect(),
+            ..ServiceSpec::default()
         }
     }
 
@@ -512,11 +513,17 @@ fn published(name: &str) -> IngressPort {
     let by_letters = || name.bytes().map(usize::from).sum();
     let number = SERVICES.iter().position(|known| *known == name).unwrap_or_else(by_letters);
     let http = number.is_multiple_of(2).then(HttpPort::default);
-    IngressPort { published: 9_000 + number as u16, target: 80, http, proxy_protocol: false }
+    IngressPort {
+        published: 9_000 + number as u16,
+        target: 80,
+        http,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }
 }
 
 fn port(published: u16) -> PortSpec {
-    PortSpec { target: 80, published, protocol: model::service::container::Protocol::Tcp }
+    PortSpec { target: 80, published, protocol: model::service::container::Protocol::Tcp, address: None }
 }
 
 /// What the linearizability check looks at of a declaration.

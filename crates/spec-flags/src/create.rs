@@ -63,8 +63,7 @@ pub fn draft(
             problems.add("--device", format!("the number says how many, not which: write {kind}=1"));
         }
     }
-    flags::apply(&create.flags, &mut spec, &mut problems);
-    // As for docker, an empty entry point takes that of the image away.
+    flags::apply(&create.flags, &mut spec, &mut problems, source); // As for docker, an empty entry point takes that of the image away.
     let container = &mut spec.template.container;
     if create.flags.entrypoint.is_some() && container.command.is_empty() {
         container.command = std::mem::take(&mut container.args);
@@ -102,7 +101,7 @@ fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems, s
         }
     }
     security::take_host_network(container);
-    for port in problems.all("--publish", &lists.publish, value::port) {
+    for port in problems.all("--publish", &lists.publish, value::ports).into_iter().flatten() {
         match port {
             Published::Host(port) => container.ports.push(port),
             Published::Ingress(port) => spec.ports.push(*port),

@@ -23,10 +23,14 @@ pub(crate) fn env_pair(text: &str, source: &dyn Source) -> Result<(String, Strin
 /// Refuses `NAME VALUE`, which would count as a variable that is not set, and be left out.
 ///
 /// # Errors
-/// The name contains a space. The message quotes only its first word: the rest may be a password.
+/// The name contains a space. The message quotes only a first word in capitals: anything else may be
+/// a password.
 pub fn check_env_name(name: &str) -> Result<(), String> {
     match name.trim().split_once(char::is_whitespace) {
-        Some((first, _)) => Err(format!("the name of variable {first} contains a space; write NAME=VALUE")),
+        Some((first, _)) if first.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_') => {
+            Err(format!("the name of variable {first} contains a space; write NAME=VALUE"))
+        }
+        Some(_) => Err("the name of a variable contains a space; write NAME=VALUE".to_owned()),
         None => Ok(()),
     }
 }
@@ -36,8 +40,8 @@ pub fn check_env_name(name: &str) -> Result<(), String> {
 pub enum Written<'a> {
     /// A value, which may name variables.
     Value(&'a str),
-    /// Nothing but the variable's name.
-    Name(&'a str),
+    /// Nothing but the variable's name, in the line of this number.
+    Name(&'a str, usize),
 }
 
 /// The value of a line, given the lines above; `None` leaves its variable out.
@@ -62,8 +66,7 @@ pub fn env_file(
         }
     };
     let mut pairs = Vec::new();
-    // As editors on Windows begin a file.
-    let mut lines = text.trim_start_matches('\u{feff}').lines().enumerate();
+    let mut lines = text.lines().enumerate();
     while let Some((number, line)) = lines.next() {
         let mut line = line.trim_start().to_owned();
         while is_open(&line)
@@ -75,18 +78,22 @@ pub fn env_file(
             let place = format!("{}:{}", path.display(), number + 1);
             let line = line
                 .strip_prefix("export")
-                .filter(|rest| rest.starts_with([' ', '\t']))
+                .filter(|rest| rest.starts_with(char::is_whitespace))
                 .map_or(&*line, str::trim_start);
             let (key, value) =
                 line.split_once(SEPARATORS).map_or((line, None), |(key, value)| (key, Some(value)));
             let key = key.trim_end();
+            // Also with a value: the `=` may be one of a password.
+            if problems.take(&place, check_env_name(key)).is_none() {
+                continue;
+            }
             let value = match (value, fill) {
                 (Some(_), _) if key.is_empty() => Err("a name is missing before the value".to_owned()),
                 (Some(value), Some(fill)) if !value.trim_start().starts_with('\'') => {
                     plain_value(value, "$$").and_then(|value| fill(&pairs, Written::Value(&value)))
                 }
                 (Some(value), _) => plain_value(value, "$").map(Some),
-                (None, Some(fill)) => check_env_name(key).and_then(|()| fill(&pairs, Written::Name(key))),
+                (None, Some(fill)) => fill(&pairs, Written::Name(key, number + 1)),
                 // What looks like a name may be the next line of a key.
                 (None, None) => source.variable(key).map(Some).ok_or_else(|| {
                     "no variable of this name is set here; write NAME=VALUE, and several lines in quotes"

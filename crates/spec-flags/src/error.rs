@@ -48,7 +48,7 @@ impl fmt::Display for InputError {
 
 impl std::error::Error for InputError {}
 
-/// A syntax error of YAML or TOML without the lines that it quotes, for files that may hold
+/// A syntax error of TOML without the lines that it quotes, for files that may hold
 /// secrets: errors end up in the logs of pipelines.
 pub fn without_excerpt(error: impl std::fmt::Display) -> String {
     let is_quoted = |line: &str| {

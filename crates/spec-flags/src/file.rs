@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use declaration::text::{json_error, toml_tree};
 use model::service::ServiceSpec;
 use serde_json::Value;
 
 pub use declaration::{Loaded, tree};
 
-use crate::{InputError, Source, without_excerpt};
+use crate::{InputError, Source, yaml};
 
 /// Reads a declaration; `-` is standard input. JSON when the text begins with `{`, TOML otherwise.
 ///
@@ -39,12 +40,12 @@ pub fn read_text(path: &Path, source: &dyn Source) -> Result<String, InputError>
 /// # Errors
 /// The text is neither.
 pub fn tree_of_text(text: &str) -> Result<Value, InputError> {
-    if text.trim_start().starts_with('{') {
-        serde_json::from_str(text).map_err(|error| InputError::invalid(format!("is no JSON: {error}")))
+    let tree = if text.trim_start().starts_with('{') {
+        yaml::check(text).and_then(|()| serde_json::from_str(text).map_err(|error| json_error(text, &error)))
     } else {
-        toml::from_str(text)
-            .map_err(|error| InputError::invalid(format!("is no TOML: {}", without_excerpt(error))))
-    }
+        toml_tree(text)
+    };
+    tree.map_err(InputError::invalid)
 }
 
 /// Reads a declaration.

@@ -2,22 +2,23 @@
 
 use std::time::Duration;
 
-use declaration::Problems;
+use declaration::{Problems, swarm};
 use model::service::{
-    Failover, FailoverTo, Mode, RestartPolicy, ServiceSpec, UpdatePolicy,
+    Failover, FailoverTo, Mode, RestartPolicy, RollbackPolicy, ServiceSpec, UpdatePolicy,
     container::{ContainerSpec, Healthcheck},
-    hook::Hook,
+    hook::{Hook, LifecycleHook},
     probe::Probes,
 };
 
 use super::runtime;
 use crate::{
+    Source,
     args::{FailoverArg, HookFlags, SpecFlags},
     value,
 };
 
 /// Writes what the flags say into a declaration; what they do not say stays.
-pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems) {
+pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems, source: &dyn Source) {
     match (flags.replicas, &mut spec.mode) {
         (Some(wanted), Mode::Replicated(replicas)) => *replicas = wanted,
         (Some(_), Mode::Global) => {
@@ -25,6 +26,22 @@ pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems)
         }
         (None, _) => {}
     }
+    Reader(problems).field("--autoscale", flags.autoscale.as_deref(), value::autoscale, &mut spec.autoscale);
+    if let (Some(policy), Mode::Replicated(replicas @ 1..), Some(_)) =
+        (spec.autoscale, &mut spec.mode, &flags.autoscale)
+    {
+        *replicas = (*replicas).min(policy.max).max(policy.min);
+    }
+    let page = |path: &str| match path {
+        "" => Ok(String::new()),
+        path => source.text(path.as_ref()).map_err(|error| format!("cannot read {path}: {error}")),
+    };
+    Reader(problems).field(
+        "--maintenance-page",
+        flags.maintenance_page.as_deref(),
+        page,
+        &mut spec.maintenance_page,
+    );
     set(&mut spec.template.placement.max_per_node, flags.replicas_max_per_node);
     if let Some(names) = &flags.needs {
         let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
@@ -34,6 +51,7 @@ pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems)
     container(flags, &mut spec.template.container, problems);
     failover(flags, &mut spec.failover, problems);
     set(&mut spec.movable, flags.movable);
+    set_text(&mut spec.pull_secret, flags.pull_secret.as_ref());
     Reader(problems).field(
         "--lost-after",
         flags.lost_after.as_deref(),
@@ -62,6 +80,9 @@ pub fn apply(flags: &SpecFlags, spec: &mut ServiceSpec, problems: &mut Problems)
 fn container(flags: &SpecFlags, container: &mut ContainerSpec, problems: &mut Problems) {
     let mut read = Reader(problems);
     read.field("--entrypoint", flags.entrypoint.as_deref(), value::words, &mut container.command);
+    let hook = |text: &str| Ok(LifecycleHook { command: value::words(text)?, ..LifecycleHook::default() });
+    runtime::list(&mut container.post_start, "--post-start", &flags.post_start, read.0, hook);
+    runtime::list(&mut container.pre_stop, "--pre-stop", &flags.pre_stop, read.0, hook);
     set(&mut container.pull, flags.pull.map(Into::into));
     set_text(&mut container.user, flags.user.as_ref());
     set_text(&mut container.workdir, flags.workdir.as_ref());
@@ -171,8 +192,26 @@ fn update(flags: &SpecFlags, policy: &mut UpdatePolicy, problems: &mut Problems)
     let whole = |text: &str| value::duration(text).map(|whole| (!whole.is_zero()).then_some(whole));
     read.field("--update-deadline", flags.update_deadline.as_deref(), whole, &mut policy.deadline);
     set(&mut policy.history, flags.update_history);
+    rollback(flags, &mut policy.rollback, problems);
     canary(flags, policy, problems);
     hook(&flags.hook, &mut policy.pre_deploy, problems);
+}
+
+fn rollback(flags: &SpecFlags, declared: &mut Option<RollbackPolicy>, problems: &mut Problems) {
+    let (mut policy, mut read) = (declared.unwrap_or_default(), Reader(problems));
+    let duration = |text: &str| value::duration(text).map(Some);
+    policy.parallelism = flags.rollback_parallelism.map(swarm::parallelism).or(policy.parallelism);
+    policy.order = flags.rollback_order.map(Into::into).or(policy.order);
+    policy.failure_action = flags.rollback_failure_action.map(Into::into).or(policy.failure_action);
+    read.field("--rollback-delay", flags.rollback_delay.as_deref(), duration, &mut policy.delay);
+    read.field("--rollback-monitor", flags.rollback_monitor.as_deref(), duration, &mut policy.monitor);
+    read.field(
+        "--rollback-max-failures",
+        flags.rollback_max_failures.as_deref(),
+        |text| text.parse().map(Some),
+        &mut policy.max_failures,
+    );
+    *declared = Some(policy).filter(|policy| *policy != RollbackPolicy::default());
 }
 
 fn hook(flags: &HookFlags, declared: &mut Option<Hook>, problems: &mut Problems) {

@@ -33,6 +33,9 @@ pub fn apply(flags: &RuntimeFlags, runtime: &mut Runtime, problems: &mut Problem
         runtime.shm_size = size;
     }
     runtime.oom_score_adj = flags.oom_score_adj.unwrap_or(runtime.oom_score_adj);
+    if let Some(cores) = &flags.cpuset {
+        runtime.cpuset.clone_from(cores);
+    }
     runtime.tty = flags.tty.unwrap_or(runtime.tty);
     if let Some(name) = &flags.log_driver {
         let options = problems.all("--log-opt", &flags.log_opt, value::pair).into_iter().collect();
@@ -75,7 +78,7 @@ pub fn dropped(flags: &RuntimeFlags, before: &Runtime, after: &Runtime) -> Vec<S
     warnings
 }
 
-fn list<T>(
+pub(super) fn list<T>(
     field: &mut Vec<T>,
     flag: &str,
     texts: &[String],

@@ -64,7 +64,7 @@ pub fn spec(
     change.map("--label", &mut spec.labels, &update.lists.label_rm, &update.lists.label_add, value::pair);
     change.placement(&update.lists, &mut spec.template.placement);
     let before = spec.template.container.runtime.clone();
-    flags::apply(&update.flags, &mut spec, &mut change.problems);
+    flags::apply(&update.flags, &mut spec, &mut change.problems, source);
     change.warnings.extend(super::runtime::dropped(
         &update.flags.runtime,
         &before,
@@ -161,32 +161,33 @@ impl Change {
         let own = &mut spec.template.container.ports;
         for text in &lists.publish_rm {
             let before = own.len() + spec.ports.len();
-            own.retain(|port| !is_port((port.published, port.target), port.protocol, text));
+            let meant = value::ports(text).unwrap_or_default();
+            own.retain(|port| !meant.iter().any(|it| is_port(it, text, port.binding(), port.target)));
             spec.ports.retain(|port| {
-                !(is_port((port.published, port.target), Protocol::Tcp, text) && is_route(port, text))
+                !meant.iter().any(|it| is_port(it, text, port.binding(), port.target) && is_route(it, port))
             });
             match before - own.len() - spec.ports.len() {
                 0 => self.found_nothing("--publish-rm", text),
-                1 => {}
+                all if all <= meant.len() => {}
                 all => self
                     .warnings
                     .push(format!("--publish-rm {text} removes {all} ports; PUBLISHED:TARGET names one")),
             }
         }
         let before = spec.ports.clone();
-        for port in self.problems.all("--publish-add", &lists.publish_add, value::port) {
+        for port in self.problems.all("--publish-add", &lists.publish_add, value::ports).into_iter().flatten()
+        {
             match port {
                 Published::Host(port) => {
-                    let is_tcp = port.protocol == Protocol::Tcp;
-                    spec.ports.retain(|other| !is_tcp || other.published != port.published);
+                    spec.ports.retain(|other| other.binding() != port.binding());
                     // Another order would be another template, and replace every replica.
                     let place = own.iter().position(|other| takes_place(other, &port));
                     own.retain(|other| !takes_place(other, &port));
                     own.insert(place.unwrap_or(own.len()), port);
                 }
                 Published::Ingress(port) => {
-                    let IngressPort { published, target, .. } = *port;
-                    let as_own = PortSpec { target, published, protocol: Protocol::Tcp };
+                    let IngressPort { published, target, protocol, .. } = *port;
+                    let as_own = PortSpec { target, published, protocol, address: None };
                     own.retain(|other| !takes_place(other, &as_own));
                     let replaced = spec.ports.iter().filter(|other| other.clashes(&port));
                     for route in replaced.filter_map(|old| lost_route(old, &port)) {
@@ -198,17 +199,20 @@ impl Change {
                 }
             }
         }
-        before.iter().for_each(|old| self.replaced_port(old, &spec.ports));
+        if before != spec.ports {
+            before.iter().for_each(|old| self.replaced_port(old, &spec.ports));
+        }
     }
 
     /// Refuses, or warns of, what the ports that there are `now` do to the clients of an old one.
     fn replaced_port(&mut self, old: &IngressPort, now: &[IngressPort]) {
         let published = old.published;
-        let same_number = || now.iter().filter(|new| new.published == published);
+        let same_number = || now.iter().filter(|new| new.binding() == old.binding());
         let speaks = |port: &IngressPort| {
             (port.http.as_ref().map(|it| it.backend).unwrap_or_default(), port.proxy_protocol)
         };
         match same_number().find(|new| hosts_and_path(new) == hosts_and_path(old)) {
+Some(new) if !old.allow.is_empty() && new.allow.is_empty() => self.warnings.push(format!("port {published} now allows every client, because the new value has no allow=")),
             Some(new) if new.target != old.target && speaks(new) != speaks(old) => self.warnings.push(format!(
                 "port {published}: backend and proxy-protocol change at once, also for replicas that keep \
                  target {} until they are replaced",
@@ -294,28 +298,25 @@ impl Change {
 fn takes_place(other: &PortSpec, added: &PortSpec) -> bool {
     let same_number = other.published == added.published && added.published != 0;
     let chosen = other.published == 0 && other.target == added.target;
-    other.protocol == added.protocol && (same_number || chosen)
+    let overlaps = other.address.zip(added.address).is_none_or(|(other, added)| other == added);
+    other.protocol == added.protocol && overlaps && (same_number || chosen)
 }
 
-/// Whether `[PUBLISHED:]TARGET[/PROTOCOL]`, or the long form of `--publish`, means this port.
-fn is_port((published, target): (u16, u16), protocol: Protocol, text: &str) -> bool {
-    if text.contains('=') {
-        let meant = value::port(text).map(|port| match port {
-            Published::Host(port) => (port.published, port.target, port.protocol),
-            Published::Ingress(port) => (port.published, port.target, Protocol::Tcp),
-        });
-        return meant.is_ok_and(|it| (it.0 == published || it.0 == 0) && (it.1, it.2) == (target, protocol));
-    }
-    let protocol = protocol.to_string();
-    let (numbers, name) = text.split_once('/').unwrap_or((text, protocol.as_str()));
-    let is_it = numbers == target.to_string() || numbers == format!("{published}:{target}");
-    is_it && name == protocol
+/// Whether a port that `--publish-rm TEXT` names is this one. Without a protocol the short form names both.
+fn is_port(meant: &Published, text: &str, (published, protocol): (u16, Protocol), target: u16) -> bool {
+    let ((number, meant_protocol), meant_target) = match meant {
+        Published::Host(port) => (port.binding(), port.target),
+        Published::Ingress(port) => (port.binding(), port.target),
+    };
+    (number == published || number == 0)
+        && meant_target == target
+        && (meant_protocol == protocol || !text.contains(['=', '/']))
 }
 
-/// Whether a port has the hosts and the path that a text names; all have, if it names no HTTP.
-fn is_route(port: &IngressPort, text: &str) -> bool {
-    let Ok(Published::Ingress(meant)) = value::port(text) else { return true };
-    meant.http.is_none() || hosts_and_path(&meant) == hosts_and_path(port)
+/// Whether a port has the hosts and the path that are meant; all have, if no HTTP is named.
+fn is_route(meant: &Published, port: &IngressPort) -> bool {
+    let Published::Ingress(meant) = meant else { return true };
+    meant.http.is_none() || hosts_and_path(meant) == hosts_and_path(port)
 }
 
 /// The hosts and the path of a port that the one in its place does not name.

@@ -3,26 +3,23 @@
 //! Text in, the model's types or a sentence about what would be right out. A sentence, not a panic and not a default:
 //! the caller collects all of them.
 
+mod port;
 pub mod probe;
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
-};
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use ipnet::IpNet;
 use model::{
     service::{
-        container::{Mount, MountSource, PortSpec, Protocol, Tmpfs, Ulimit},
+        autoscale::Autoscale,
+        container::{Mount, MountSource, Propagation, Tmpfs, Ulimit},
         item::FileMount,
     },
-    traffic::{
-        network::AddressPool,
-        route::{Backend, HttpPort, IngressPort, PortTls},
-    },
+    traffic::network::AddressPool,
 };
 
 pub use declaration::units::{Wrong, bytes, bytes_text, duration, duration_text, share, share_text};
+use port::port_number;
+pub use port::{PortEntry, Published, ports};
 
 /// Reads cores such as `0.5` or `2` as thousandths.
 ///
@@ -46,185 +43,6 @@ pub fn pair(text: &str) -> Result<(String, String), Wrong> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err(format!("\"{text}\" is no KEY=VALUE")),
-    }
-}
-
-/// A port as `--publish` says it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Published {
-    /// On the task's own node.
-    Host(PortSpec),
-    /// On every ingress node.
-    Ingress(Box<IngressPort>),
-}
-
-/// Reads `PUBLISHED:TARGET[/PROTOCOL]` (TCP: every ingress node answers; UDP: the task's own node), `TARGET[/PROTOCOL]` (the task's
-/// own node, on a port that its engine chooses), or `published=80,target=8080[,mode=host][,protocol=udp][,http…]`, for which
-/// `80:8080[,http…]` does as well.
-///
-/// # Errors
-/// Not a port.
-pub fn port(text: &str) -> Result<Published, Wrong> {
-    if text.contains(['=', ',']) {
-        return port_long(text);
-    }
-    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let protocol = protocol_name(protocol)?;
-    let Some((published, target)) = ports.rsplit_once(':') else {
-        return Ok(Published::Host(PortSpec { target: port_number(ports)?, published: 0, protocol }));
-    };
-    let (published, target) = (port_number(published)?, port_number(target)?);
-    Ok(match protocol {
-        Protocol::Tcp => Published::Ingress(ingress(published, target).into()),
-        Protocol::Udp => Published::Host(PortSpec { target, published, protocol }),
-    })
-}
-
-fn ingress(published: u16, target: u16) -> IngressPort {
-    IngressPort { published, target, http: None, proxy_protocol: false }
-}
-
-/// What the long form says, before it is known which kind of port it is.
-#[derive(Default)]
-struct LongPort {
-    target: u16,
-    published: u16,
-    protocol: Protocol,
-    host: bool,
-    proxy_protocol: bool,
-    http: Option<HttpPort>,
-    secret: Option<String>,
-    certificate: Option<String>,
-    key: Option<String>,
-    masks: Option<Vec<String>>,
-}
-
-fn port_long(text: &str) -> Result<Published, Wrong> {
-    let mut port = LongPort::default();
-    for field in text.split(',') {
-        let (key, value) = field.split_once('=').unwrap_or((field, ""));
-        port.take(key, value)?;
-    }
-    port.finish(text)
-}
-
-impl LongPort {
-    fn take(&mut self, key: &str, value: &str) -> Result<(), Wrong> {
-        match (key, value) {
-            (ports, "") if ports.contains(':') => match port(ports)? {
-                Published::Ingress(port) => (self.published, self.target) = (port.published, port.target),
-                Published::Host(port) => {
-                    (self.published, self.target, self.protocol) =
-                        (port.published, port.target, port.protocol);
-                }
-            },
-            ("target", _) => self.target = port_number(value)?,
-            ("published", _) => self.published = port_number(value)?,
-            ("protocol", _) => self.protocol = protocol_name(value)?,
-            ("mode", "host") => self.host = true,
-            ("mode", "ingress") => self.host = false,
-            ("proxy-protocol", "" | "true") => self.proxy_protocol = true,
-            ("http", "" | "true") => drop(self.http()),
-            ("sticky", "" | "true") => self.http().sticky = true,
-            ("no-retry", "" | "true") => self.http().no_retry = true,
-            ("retry-writes", "" | "true") => self.http().retry_writes = true,
-            ("host", _) => self.http().hosts.push(value.to_owned()),
-            ("path", _) => value.clone_into(&mut self.http().path),
-            ("timeout", _) => self.http().timeout = duration(value)?,
-            ("try-timeout", _) => self.http().try_timeout = duration(value)?,
-            ("slow-start", _) => self.http().slow_start = duration(value)?,
-            ("trusted-proxy", _) => self.http().trusted_proxies.push(network(value)?),
-            ("redirect-https", "" | "true") => self.http().redirect_https = Some(443),
-            ("redirect-https", _) => self.http().redirect_https = Some(port_number(value)?),
-            ("backend", _) => self.http().backend = backend(value)?,
-            ("log", _) => self.http().log = share(value)?,
-            ("log-mask", _) => {
-                self.http();
-                let masks = self.masks.get_or_insert_default();
-                masks.extend((!value.is_empty()).then(|| value.to_owned()));
-            }
-            ("log-query", "" | "true") => self.http().log_query = true,
-            ("tls", name) if !name.is_empty() => self.secret = Some(name.to_owned()),
-            // How 0.2 had it: the managers say what to do instead.
-            ("tls-cert", _) => self.certificate = Some(value.to_owned()),
-            ("tls-key", _) => self.key = Some(value.to_owned()),
-            _ => {
-                return Err(format!(
-                    "unknown part \"{key}\"; known are published=, target=, protocol=, mode=host, proxy-protocol, http, \
-                     sticky, no-retry, retry-writes, host=, path=, timeout=, try-timeout=, slow-start=, \
-                     trusted-proxy=, backend=, log=, log-mask=, log-query, tls= and redirect-https"
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    fn http(&mut self) -> &mut HttpPort {
-        self.http.get_or_insert_default()
-    }
-
-    fn finish(mut self, text: &str) -> Result<Published, Wrong> {
-        if self.target == 0 {
-            return Err(format!("\"{text}\" has no target"));
-        }
-        match (self.secret.take(), self.certificate.take(), self.key.take()) {
-            (Some(secret), None, None) => self.http().tls = Some(PortTls::of_secret(&secret)),
-            (None, Some(certificate), Some(key)) => {
-                self.http().tls = Some(PortTls { certificate, key, ..PortTls::default() });
-            }
-            (None, None, None) => {}
-            _ => return Err("write tls=SECRET, the secret that holds the certificate and its key".into()),
-        }
-        if let Some(masks) = self.masks.take() {
-            self.http().log_mask = masks;
-        }
-        let (target, published, protocol) = (self.target, self.published, self.protocol);
-        if self.host || published == 0 || protocol == Protocol::Udp {
-            if self.http.is_some() || self.proxy_protocol {
-                let why = "only a TCP port of the ingress nodes (published=, no mode=host) can be balanced by request";
-                return Err(why.into());
-            }
-            return Ok(Published::Host(PortSpec { target, published, protocol }));
-        }
-        let port = ingress(published, target);
-        let port = IngressPort { http: self.http, proxy_protocol: self.proxy_protocol, ..port };
-        Ok(Published::Ingress(port.into()))
-    }
-}
-
-/// A network such as 10.1.0.0/16, or one address.
-fn network(text: &str) -> Result<IpNet, Wrong> {
-    let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-    match parsed {
-        // Clients of IPv4 are compared as such, whichever socket they come by.
-        Ok(IpNet::V6(network)) if network.addr().to_ipv4_mapped().is_some() => {
-            Err(format!("\"{text}\" would match no client: write it as IPv4, without ::ffff:"))
-        }
-        Ok(network) => Ok(network),
-        Err(_) => Err(format!("\"{text}\" is no address or network, such as 10.1.0.5 or 10.1.0.0/16")),
-    }
-}
-
-fn port_number(text: &str) -> Result<u16, Wrong> {
-    text.parse::<u16>()
-        .ok()
-        .filter(|port| *port != 0)
-        .ok_or_else(|| format!("\"{text}\" is no port; expected 1-65535, as in 8080:80 or 8080:80/udp"))
-}
-
-fn protocol_name(text: &str) -> Result<Protocol, Wrong> {
-    match text {
-        "tcp" => Ok(Protocol::Tcp),
-        "udp" => Ok(Protocol::Udp),
-        _ => Err(format!("\"{text}\" is no protocol; expected tcp or udp")),
-    }
-}
-
-fn backend(text: &str) -> Result<Backend, Wrong> {
-    match text {
-        "http1" => Ok(Backend::Http1),
-        "h2c" => Ok(Backend::H2c),
-        _ => Err(format!("\"{text}\" is nothing that containers are spoken to in; expected http1 or h2c")),
     }
 }
 
@@ -301,6 +119,7 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
     let (mut kind, mut source, mut target) = ("volume", None, None);
     let (mut read_only, mut cache, mut shared) = (false, false, false);
     let (mut size, mut mode) = (0, 0);
+    let (mut subpath, mut propagation) = (String::new(), Propagation::default());
     let (mut driver, mut options) = (None, BTreeMap::new());
     for field in fields(text)? {
         let (key, value) = field.split_once('=').map_or((field, None), |(key, value)| (key, Some(value)));
@@ -314,6 +133,8 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
             ("cache", Some("false" | "0")) => cache = false,
             ("shared", None | Some("true" | "1")) => shared = true,
             ("shared", Some("false" | "0")) => shared = false,
+            ("volume-subpath", Some(value)) => value.clone_into(&mut subpath),
+            ("bind-propagation", Some(value)) => propagation = value.parse()?,
             ("volume-driver", Some(value)) => driver = Some(value.to_owned()),
             ("volume-opt", Some(value)) => {
                 let (name, value) = pair(value)?;
@@ -328,7 +149,7 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
             _ => {
                 return Err(format!(
                     "unknown part \"{field}\"; known are type=, src=, dst=, ro, cache, shared, volume-driver=, volume-opt=NAME=VALUE, \
-                     tmpfs-size= and tmpfs-mode="
+                     volume-subpath=, bind-propagation=, tmpfs-size= and tmpfs-mode="
                 ));
             }
         }
@@ -366,7 +187,7 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
     {
         return Err(format!("\"{text}\": only a named volume or a bind mount can be shared"));
     }
-    Ok(Mount { source, target, read_only, cache, shared })
+    Ok(Mount { source, target, read_only, cache, shared, subpath, propagation })
 }
 
 /// Reads `NAME[,target=/PATH,uid=0,gid=0,mode=0400]`, a secret or config as a file; `source=NAME` as Docker has it.
@@ -431,13 +252,7 @@ pub fn tmpfs(text: &str) -> Result<Mount, Wrong> {
             }
         }
     }
-    Ok(Mount {
-        source: MountSource::Tmpfs(memory),
-        target: target.to_owned(),
-        read_only,
-        cache: false,
-        shared: false,
-    })
+    Ok(Mount { read_only, ..Mount::new(MountSource::Tmpfs(memory), target) })
 }
 
 fn octal(text: &str) -> Result<u32, Wrong> {
@@ -499,6 +314,33 @@ pub fn words_with(text: &str, unescape: fn(char) -> char) -> Result<Vec<String>,
     }
 }
 
+/// Reads `min=2,max=10,cpu=70%,requests=20,down-after=5m`, or `off`.
+///
+/// # Errors
+/// A part is unknown or invalid.
+pub fn autoscale(text: &str) -> Result<Option<Autoscale>, Wrong> {
+    if text == "off" {
+        return Ok(None);
+    }
+    let mut policy = Autoscale::default();
+    for field in text.split(',').map(str::trim) {
+        let number = |value: &str| value.parse().map_err(|_| format!("\"{field}\" needs a whole number"));
+        match field.split_once('=') {
+            Some(("min", value)) => policy.min = number(value)?,
+            Some(("max", value)) => policy.max = number(value)?,
+            Some(("cpu", value)) => policy.cpu_percent = number(value.strip_suffix('%').unwrap_or(value))?,
+            Some(("requests", value)) => policy.requests = number(value)?,
+            Some(("down-after", value)) => policy.down_after = duration(value)?,
+            _ => {
+                return Err(format!(
+                    "unknown part \"{field}\"; known are min=, max=, cpu=, requests= and down-after="
+                ));
+            }
+        }
+    }
+    Ok(Some(policy))
+}
+
 /// Reads `NAME=N`; 0 is what takes it away.
 pub fn counted(text: &str) -> Result<(String, u32), String> {
     let pair = text.rsplit_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
@@ -542,39 +384,6 @@ mod tests {
     }
 
     #[test]
-    fn ports_in_both_of_dockers_forms() {
-        let on_node =
-            |target, published, protocol| Ok(Published::Host(PortSpec { target, published, protocol }));
-        assert_eq!(port("80"), on_node(80, 0, Protocol::Tcp));
-        assert_eq!(port("8080:80/udp"), on_node(80, 8080, Protocol::Udp));
-        assert_eq!(port("published=8080,target=80,mode=host"), on_node(80, 8080, Protocol::Tcp));
-        assert_eq!(port("8080:80"), Ok(Published::Ingress(ingress(8080, 80).into())));
-        let http = HttpPort {
-            hosts: vec!["a.example".into()],
-            path: "/b".into(),
-            sticky: true,
-            ..HttpPort::default()
-        };
-        let expected = IngressPort { http: Some(http), ..ingress(80, 8080) };
-        let long = "published=80,target=8080,http,host=a.example,path=/b,sticky";
-        assert_eq!(port(long), Ok(Published::Ingress(expected.into())));
-        for (text, to) in [("80:8080,redirect-https", 443), ("80:8080,redirect-https=8443", 8443)] {
-            let http = Some(HttpPort { redirect_https: Some(to), ..HttpPort::default() });
-            assert_eq!(port(text), Ok(Published::Ingress(IngressPort { http, ..ingress(80, 8080) }.into())));
-        }
-        let secured = HttpPort { tls: Some(PortTls::of_secret("web-tls")), ..HttpPort::default() };
-        let expected = IngressPort { http: Some(secured), ..ingress(443, 8080) };
-        assert_eq!(port("443:8080,tls=web-tls"), Ok(Published::Ingress(expected.clone().into())));
-        assert_eq!(port("published=443,target=8080,tls=web-tls"), Ok(Published::Ingress(expected.into())));
-        assert!(port("443:8080,tls=a,tls-cert=/b,tls-key=/c").is_err() && port("443:8080,tls").is_err());
-        for text in
-            ["0", "70000", "a:80", "80/sctp", "published=1", "target=80,http", "0:80", "target=80,x=1"]
-        {
-            assert!(port(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
     fn a_pool_is_a_prefix_and_reads_back_from_what_is_written() {
         for (text, networks) in
             [("10.64.0.0/10", 64), ("172.16.0.0/12", 16), ("192.168.0.0/16", 1), ("10.0.0.0/8", 256)]
@@ -602,18 +411,6 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_is_given_takes_the_place_of_the_one_that_is_not() {
-        let masks = |text: &str| match port(&format!("published=80,target=80,{text}")) {
-            Ok(Published::Ingress(port)) => port.http.map(|http| (http.log, http.log_mask)),
-            _ => None,
-        };
-        let given = |log, masks: &[&str]| Some((log, masks.iter().map(|mask| (*mask).to_owned()).collect()));
-        assert_eq!(masks("log=1/10"), given(10, &["rest/*"]));
-        assert_eq!(masks("log=all,log-mask=a/*,log-mask=/b/*"), given(1, &["a/*", "/b/*"]));
-        assert_eq!(masks("log=all,log-mask="), given(1, &[]));
-    }
-
-    #[test]
     fn mounts_in_dockers_words() {
         let bind = mount("type=bind,src=/a,dst=/b,ro").unwrap();
         let expected = Mount {
@@ -622,6 +419,8 @@ mod tests {
             read_only: true,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         assert_eq!(bind, expected);
         assert_eq!(mount("source=data,target=/d").unwrap().source, MountSource::Volume("data".into()));

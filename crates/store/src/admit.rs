@@ -106,7 +106,7 @@ impl Store {
             | Command::SteerRollout { .. }
             | Command::RemoveService { .. }
             | Command::PinImage { .. }
-            | Command::NoteFault { .. }
+            | Command::NoteFault { .. } | Command::Autoscale { .. } | Command::SetMaintenance { .. }
             | Command::NoteExternal { .. }
             | Command::NoteDelivery { .. }
             | Command::NoteRepositoryKey(_)

@@ -82,7 +82,11 @@ impl Store {
             .crons()
             .filter(move |cron| cron.spec.job.template.container.mounts_item(kind, name).next().is_some());
         let crons = crons.map(|cron| message!(MountedByCron { cron: cron.spec.name }));
-        certified.chain(services).chain(crons).chain(self.own_uses_of_item(kind, name))
+        let pulling = self.services().flat_map(Service::specs).chain(self.crons().map(|cron| &cron.spec.job));
+        let pulling = pulling
+            .filter(move |spec| spec.pulls_with(kind, name))
+            .map(|spec| message!(UsedByPull { user: spec.name }));
+        certified.chain(services).chain(crons).chain(pulling).chain(self.own_uses_of_item(kind, name))
     }
 
     /// What the cluster itself needs an item for, each in words.

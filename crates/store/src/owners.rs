@@ -181,6 +181,9 @@ impl Store {
 
     /// The services that would lose requests to a published port.
     pub fn losing_to(&self, port: &IngressPort) -> Vec<&ServiceSpec> {
+        if port.http.is_none() && port.published != 80 {
+            return Vec::new();
+        }
         let specs = || self.services().filter(|service| !service.removing).map(|service| &*service.spec);
         let present: Vec<&IngressPort> = specs().flat_map(|spec| &spec.ports).collect();
         let takes = |own: &IngressPort| {
@@ -196,6 +199,9 @@ impl Store {
         port: &IngressPort,
         is_theirs: impl Fn(Owner<'_>) -> bool,
     ) -> Vec<&ServiceSpec> {
+        if port.certificate().is_none() {
+            return Vec::new();
+        }
         let specs = || self.services().filter(|service| !service.removing).map(|service| &*service.spec);
         let has_their_secret = |other: &IngressPort| {
             let secret = other.certificate().and_then(|name| self.item(ItemKind::Secret, name));

@@ -9,7 +9,7 @@ use model::{
     id::{CronId, MemberId, NetworkId, NodeId, ServiceId, TaskId, TokenId, UserId},
     login::LoginMethod,
     node::{Node, NodeClass, NodeState, Patience, freeze::Freeze, session::ManagerAddress},
-    registry::{DefaultRegistry, ImageName, Registry},
+    registry::{DefaultRegistry, ImageName, Registry, short_repository},
     service::{
         Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion,
         cron::Cron,
@@ -260,9 +260,21 @@ impl Store {
         self.cluster().map(|cluster| cluster.settings.default_registry.clone()).unwrap_or_default()
     }
 
+    /// The default registry for one image. Unless an admin has declared it, Docker Hub is not asked for a repository that
+    /// was loaded or built on any node: a stranger may have published an image of that name. Linear in the nodes.
+    pub fn default_registry_for(&self, image: &str) -> DefaultRegistry {
+        let is_local = |name| self.nodes().any(|node| node.facts.local_repositories.contains(name));
+        match self.default_registry() {
+            DefaultRegistry::Undeclared if short_repository(image).is_some_and(is_local) => {
+                DefaultRegistry::Disabled
+            }
+            declared => declared,
+        }
+    }
+
     /// The declared registry of an image; of one that only nodes can have there is none.
     pub fn registry_of(&self, image: &str) -> Option<&Registry> {
-        let name = self.default_registry().complete(image)?.into_owned();
+        let name = self.default_registry_for(image).complete(image)?.into_owned();
         let host = ImageName::parse(&name)?.host;
         self.registries().iter().find(|registry| registry.spec.host.eq_ignore_ascii_case(host))
     }
@@ -415,7 +427,7 @@ impl Store {
 
     /// Whether updates of a service start a replica before they stop its predecessor.
     pub fn starts_first(&self, service: &Service) -> bool {
-        service.spec.order_with(|| self.replicas_of_service(service.id)).start_first
+        service.rollout_spec().order_with(|| self.replicas_of_service(service.id)).start_first
     }
 
     /// Whether a task runs what its service declares now: the newest template, or one of the same contents and the same

@@ -11,7 +11,6 @@ use model::{
     command::Answer,
     id::{ClusterId, MemberId, RequestId, TokenId},
     node::NodeSpec,
-    registry::DefaultRegistry,
     request::{Consistency, Request, Response},
     time::WallTime,
 };
@@ -100,7 +99,6 @@ pub fn init(args: &InitArgs) -> Result<()> {
             settings: ClusterSettings {
                 // Names without a registry may be anybody's there: an administrator says whose they
                 // are.
-                default_registry: DefaultRegistry::Disabled,
                 ownership: Ownership::On,
                 ..ClusterSettings::default()
             },

@@ -504,6 +504,8 @@ mod tests {
             rollout: None,
             releases: Vec::new(),
             job: None,
+            maintenance: false,
+            scaling_steps: Vec::new(),
             vacant: Vec::new(),
             created: ClusterTime(1),
             updated: ClusterTime(1),

@@ -435,8 +435,15 @@ mod tests {
     fn a_replica_that_reads_its_backup_is_still_starting() {
         let mut spec = ServiceSpec { failover: Some(Default::default()), ..ServiceSpec::default() };
         let (source, target) = (MountSource::Volume("data".into()), "/data".to_owned());
-        spec.template.container.mounts =
-            vec![Mount { source, target, read_only: false, cache: false, shared: false }];
+        spec.template.container.mounts = vec![Mount {
+            source,
+            target,
+            read_only: false,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        }];
         for (filling, shown) in [("data", "starting"), ("other", "running")] {
             let mut observed = Observed { state: TaskState::Running, ..Observed::default() };
             hold_back(&mut observed, &spec, &[filling]);

@@ -17,6 +17,7 @@ const PATHS: &[(&str, &str, &str)] = &[
     ("UpdateService", "put", "/services/{name}"),
     ("Preview", "put", "/services/{name}"),
     ("ScaleServices", "post", "/services/{name}/scale"),
+    ("SetMaintenance", "post", "/services/{name}/maintenance"),
     ("ReturnTo", "post", "/services/{name}/rollback"),
     ("Deploy", "post", "/services/{name}/deploy"),
     ("SteerRollout", "post", "/services/{name}/promote"),

@@ -7,7 +7,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use declaration::{Problems, kinds::Is};
+use declaration::{
+    Problems,
+    kinds::Is,
+    typed::{Cause, Mismatch, whole},
+};
 use model::{
     access::{DEFAULT_LIFE, UserChange, UserRole, UserSpec},
     cluster::{Object, ObjectKind, declared::Unit, sealed::Clear},
@@ -65,11 +69,6 @@ impl Default for DeclaredUser {
     }
 }
 
-/// The tree as the model reads it and writes it again.
-fn whole<T: Serialize + DeserializeOwned>(tree: Value) -> serde_json::Result<Value> {
-    serde_json::to_value(serde_json::from_value::<T>(tree)?)
-}
-
 fn read_back<T: DeserializeOwned>(whole: &Value) -> Result<T, Refusal> {
     serde_json::from_value(whole.clone()).map_err(|error| ApiError::internal(error.to_string()).into())
 }
@@ -90,7 +89,7 @@ impl Kind {
         }
     }
 
-    fn whole(&self, tree: Value) -> serde_json::Result<Value> {
+    fn whole(&self, tree: Value) -> Result<Value, Mismatch> {
         match self.is {
             Is::Object(ObjectKind::Cron) => whole::<CronSpec>(tree),
             Is::Object(ObjectKind::Network) => whole::<NetworkSpec>(tree),
@@ -98,10 +97,7 @@ impl Kind {
             Is::Node => whole::<DeclaredNode>(tree),
             Is::Object(ObjectKind::User) => whole::<DeclaredUser>(tree),
             Is::Service => whole::<ServiceSpec>(tree),
-            Is::Object(kind) => {
-                let object = serde_json::from_value::<Object>(json!({ kind.word(): tree }))?;
-                Ok(serde_json::to_value(object)?[kind.word()].take())
-            }
+            Is::Object(kind) => Ok(whole::<Object>(json!({ kind.word(): tree }))?[kind.word()].take()),
             Is::Task | Is::Manager | Is::JoinToken | Is::Joiner => Ok(tree),
         }
     }
@@ -127,7 +123,7 @@ impl Kind {
             Ok(whole) => whole,
             Err(error) => {
                 if !self.wrong_fields(&tree, &|part| part, "", &mut problems) {
-                    problems.add("", self.without_secret(&error));
+                    problems.add("", error.inner());
                 }
                 return problems.finish(Value::Null);
             }
@@ -201,29 +197,16 @@ impl Kind {
             let alone = |part: Value| around(json!({ key: part }));
             let Err(error) = self.whole(alone(field.clone())) else { continue };
             // What is missing is so because it was left out here.
-            let error = self.without_secret(&error);
-            if error.starts_with("missing field") {
+            if matches!(error.inner(), Cause::Missing(_)) {
                 continue;
             }
             let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
             if !self.wrong_fields(field, &alone, &path, problems) {
-                problems.add(&path, error);
+                problems.add(&path, error.inner());
             }
             found = true;
         }
         found
-    }
-
-    /// The reader's message quotes what it found. Of the kinds that have passwords, only what it
-    /// expected is told.
-    fn without_secret(&self, error: &serde_json::Error) -> String {
-        let has_secrets =
-            matches!(self.is, Is::Object(ObjectKind::Item(ItemKind::Secret) | ObjectKind::Registry));
-        let error = error.to_string();
-        match error.rsplit_once(", expected ").filter(|_| has_secrets) {
-            Some((_, expected)) => format!("expected {expected}"),
-            None => error,
-        }
     }
 
     /// The whole declaration of something that is there, without the values that nobody is shown.
@@ -487,6 +470,12 @@ mod tests {
         let mut wanted = kind.read("pw", json!({ "labels": null, "value": "new" })).unwrap();
         kind.fill(&mut wanted, Some(&json!({ "labels": { "app": "mx" } })));
         assert_eq!(wanted["labels"]["app"], "mx");
+    }
+
+    #[test]
+    fn labels_without_a_value_are_none() {
+        let Ok(kind) = Kind::of("networks") else { panic!("there are networks") };
+        assert_eq!(kind.read("a", json!({ "labels": null })).unwrap(), kind.read("a", json!({})).unwrap());
     }
 
     #[test]

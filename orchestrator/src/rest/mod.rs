@@ -70,6 +70,7 @@ pub fn router(control: Arc<Control>) -> Router {
         .route("/services/{name}/releases/{number}", get(services::release))
         .route("/services/{name}/deploy", post(services::deploy))
         .route("/services/{name}/scale", post(services::scale))
+        .route("/services/{name}/maintenance", post(services::maintenance))
         .route("/services/{name}/rollback", post(services::roll_back))
         .route("/services/{name}/restart", post(services::restart))
         .route("/services/{name}/promote", post(services::promote))

@@ -240,6 +240,20 @@ pub async fn scale(verb: Verb, given: Body) -> Answered {
     .await
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Maintenance {
+    enabled: bool,
+}
+
+/// `POST /v1/services/{name}/maintenance`
+pub async fn maintenance(verb: Verb, given: Body) -> Answered {
+    act(verb, given, |service, Maintenance { enabled }| {
+        Ok(Question::SetMaintenance { service: service.spec.name.clone(), enabled })
+    })
+    .await
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Back {

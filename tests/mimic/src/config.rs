@@ -10,6 +10,8 @@ pub struct Config {
     pub address: Ipv4Addr,
     /// Its TCP port.
     pub port: u16,
+    /// The UDP port that echoes, if any.
+    pub udp: Option<u16>,
     /// What `/version` answers; two images differ in it.
     pub version: String,
     /// How long the port is open before the application answers, as JBoss deploys after it listens.
@@ -43,6 +45,7 @@ impl Config {
         Ok(Config {
             address: parsed(&lookup, "MIMIC_ADDRESS")?.unwrap_or(Ipv4Addr::UNSPECIFIED),
             port: parsed(&lookup, "MIMIC_PORT")?.unwrap_or(8080),
+            udp: parsed(&lookup, "MIMIC_UDP")?,
             version: lookup("MIMIC_VERSION").unwrap_or_else(|| "1".to_owned()),
             start: Duration::from_millis(parsed(&lookup, "MIMIC_START_MS")?.unwrap_or(0)),
             fail_init: parsed(&lookup, "MIMIC_FAIL_INIT")?,

@@ -17,6 +17,7 @@ mod resolve;
 mod server;
 mod signals;
 mod site;
+mod tools;
 
 use std::fs::File;
 use std::io::Write as _;
@@ -30,6 +31,11 @@ use config::Config;
 const USAGE: &str = "usage: mimic [serve]
        mimic check [PATH]      exit 0 when PATH answers 200 (default: the schema status, which must not be broken)
        mimic get HOST:PORT PATH  print the answer's body, exit 0 when it is 200
+       mimic udp HOST:PORT SIZE  send a datagram, and print the host name of the mimic that echoes it
+       mimic append FILE LINE  add a line to the file
+       mimic show PATH         print a file, or the names in a directory
+       mimic unix SOCKET PATH  print the answer to an HTTP request at a Unix socket
+       mimic spin              use one core until it is killed
        mimic resolve NAME      print the name's addresses, one a line
        mimic connect HOST:PORT exit 0 when a connection is accepted, as wait-for-port scripts do
        mimic late MS           serve, but open the port only after so long
@@ -42,7 +48,8 @@ const USAGE: &str = "usage: mimic [serve]
                                a preview of a container engine: speaks Docker's API there and runs these images only
 
 serve reads: MIMIC_ADDRESS (all), MIMIC_PORT (8080), MIMIC_VERSION (1), MIMIC_START_MS (0), MIMIC_FAIL_INIT (exit code),
-             MIMIC_BROKEN (1), MIMIC_BREAK_AFTER_MS, MIMIC_FAIL_EVERY (requests), MIMIC_DATABASE (HOST:PORT), MIMIC_IGNORE_TERM (1), MIMIC_DRAIN_MS (2000)";
+             MIMIC_BROKEN (1), MIMIC_BREAK_AFTER_MS, MIMIC_FAIL_EVERY (requests), MIMIC_DATABASE (HOST:PORT), MIMIC_IGNORE_TERM (1), MIMIC_DRAIN_MS (2000),
+             MIMIC_UDP (a port that echoes)";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -64,6 +71,13 @@ fn run(words: &[&str]) -> ExitCode {
         ["check"] => check::healthy(check::STATUS_PATH),
         ["check", path] => check::healthy(path),
         ["get", address, path] => check::print(address, path),
+        ["udp", address, size] => tools::print(tools::ask(address, size)),
+        ["append", file, line] => tools::print(tools::append(file, line)),
+        ["show", path] => tools::print(tools::show(path)),
+        ["unix", socket, path] => tools::print(tools::get(socket, path)),
+        ["spin"] => loop {
+            std::hint::spin_loop();
+        },
         ["resolve", name] => check::resolve(name),
         ["connect", address] => check::connect(address),
         ["late", time] => time.parse().map_or_else(
@@ -162,6 +176,10 @@ fn serve() -> ExitCode {
     ));
     if let Err(error) = signals::watch(Arc::clone(&app)) {
         eprintln!("mimic: cannot watch signals: {error}");
+        return ExitCode::FAILURE;
+    }
+    if let Some(Err(error)) = app.config.udp.map(|port| tools::echo(port, app.hostname.clone())) {
+        eprintln!("mimic: cannot listen for UDP: {error}");
         return ExitCode::FAILURE;
     }
     match server::run(&app) {

@@ -171,6 +171,7 @@ mod tests {
 
     fn app(start_ms: u64) -> App {
         App::new(Config {
+            udp: None,
             address: std::net::Ipv4Addr::UNSPECIFIED,
             port: 0,
             version: "7".to_owned(),

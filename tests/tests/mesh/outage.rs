@@ -94,6 +94,7 @@ fn endpoint(task: u64, node: u64) -> Endpoint {
         addresses: Vec::new(),
         targets: Vec::new(),
         hostname: String::new(),
+        ..Endpoint::default()
     }
 }
 

@@ -206,6 +206,7 @@ pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
         addresses: Vec::new(),
         targets: Vec::new(),
         hostname: String::new(),
+        ..Endpoint::default()
     };
     let service = ServiceRoute {
         service: ServiceId(1),
@@ -234,11 +235,17 @@ pub fn withdrawn(config: &MeshConfig, task: u64) -> MeshConfig {
 }
 
 pub fn tcp(published: u16, target: u16) -> IngressPort {
-    IngressPort { published, target, http: None, proxy_protocol: false }
+    IngressPort { published, target, http: None, proxy_protocol: false, ..IngressPort::default() }
 }
 
 pub fn http(published: u16, target: u16) -> IngressPort {
-    IngressPort { published, target, http: Some(HttpPort::default()), proxy_protocol: false }
+    IngressPort {
+        published,
+        target,
+        http: Some(HttpPort::default()),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }
 }
 
 pub fn sticky(published: u16, target: u16) -> IngressPort {

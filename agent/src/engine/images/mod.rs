@@ -6,6 +6,7 @@
 
 pub(crate) mod credentials;
 pub(crate) mod load;
+mod local;
 pub(crate) mod share;
 
 use std::{

@@ -10,6 +10,7 @@ use agent_core::engine::{AttemptId, EngineError, EngineErrorKind, OpOutcome};
 use bollard::{errors::Error as DockerError, query_parameters::KillContainerOptionsBuilder};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, future::select};
+use model::service::hook::LifecycleHook;
 use model::service::probe::{Diagnosis, DiagnosisBy, program_of};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::timeout;
@@ -79,23 +80,51 @@ impl Engine {
                 let _ = timeout(diagnosis.within(), select(pin!(printed), end.next())).await;
             }
             DiagnosisBy::Exec(command) => {
-                let mut printed = Vec::new();
-                let ran =
-                    timeout(diagnosis.within(), self.run(container, command, runs_on, &mut printed)).await;
-                let succeeded = matches!(ran, Ok(Ok(0)));
-                let end = match ran {
-                    Ok(Ok(code)) => format!("ended with {code}"),
-                    Ok(Err(error)) => return Err(using(error)),
-                    Err(_) => format!("did not end within {:?}", diagnosis.within()),
-                };
-                self.keep(attempt, What::Diagnosis, report(&command.join(" "), &end, &printed)).await;
-                if !succeeded {
-                    let message = format!("{} {end}", program_of(command));
-                    return Err(EngineError { kind: EngineErrorKind::Invalid, message });
-                }
+                let program = LifecycleHook { command: command.clone(), ..LifecycleHook::default() };
+                self.run_and_keep(container, &program, diagnosis.within(), attempt, runs_on).await?;
             }
         }
         Ok(OpOutcome::Done)
+    }
+
+    /// Runs lifecycle hooks, one after the other.
+    pub(in crate::engine) async fn run_hooks(
+        &self,
+        container: &str,
+        hooks: &[LifecycleHook],
+        within: Duration,
+        attempt: AttemptId,
+    ) -> Result<OpOutcome, EngineError> {
+        let began = tokio::time::Instant::now();
+        for hook in hooks {
+            let left = within.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
+            self.run_and_keep(container, hook, left, attempt, false).await?;
+        }
+        Ok(OpOutcome::Done)
+    }
+
+    /// Runs a program, and keeps its output with the attempt's logs.
+    async fn run_and_keep(
+        &self,
+        container: &str,
+        program: &LifecycleHook,
+        within: Duration,
+        attempt: AttemptId,
+        runs_on: bool,
+    ) -> Result<(), EngineError> {
+        let (command, mut printed) = (&program.command, Vec::new());
+        let ran = timeout(within, self.run(container, program, runs_on, &mut printed)).await;
+        let succeeded = matches!(ran, Ok(Ok(0)));
+        let end = match ran {
+            Ok(Ok(code)) => format!("ended with {code}"),
+            Ok(Err(error)) => return Err(using(error)),
+            Err(_) => format!("did not end within {within:?}"),
+        };
+        self.keep(attempt, What::Diagnosis, report(&command.join(" "), &end, &printed)).await;
+        if succeeded {
+            return Ok(());
+        }
+        Err(EngineError { kind: EngineErrorKind::Invalid, message: format!("{} {end}", program_of(command)) })
     }
 
     /// On a thread of its own: a disk that stalls must not hold up the heartbeats.

@@ -283,7 +283,15 @@ mod tests {
 
     fn request() -> ContainerRequest {
         let (source, target) = (MountSource::Volume("data".into()), "/data".into());
-        let mounts = vec![Mount { source, target, read_only: false, cache: false, shared: false }];
+        let mounts = vec![Mount {
+            source,
+            target,
+            read_only: false,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        }];
         ContainerRequest {
             data: Default::default(),
             name: "web".into(),

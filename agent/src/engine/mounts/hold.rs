@@ -16,23 +16,25 @@ use std::{
     fs::{self, DirBuilder, File},
     io,
     os::{
-        fd::{AsRawFd, OwnedFd},
+        fd::{AsFd, AsRawFd, OwnedFd},
         unix::{fs::DirBuilderExt, net::UnixStream},
     },
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
     process::Command,
     sync::{Mutex, MutexGuard, PoisonError},
     thread,
 };
 
 use rustix::{
-    fs::{FileType, Mode, OFlags, fstat, open, stat},
+    fs::{CWD, FileType, Mode, OFlags, fchmod, fstat, mkdirat, open, openat, stat},
+    io::Errno,
     mount::{
-        MountFlags, MountPropagationFlags, UnmountFlags, mount_bind_recursive, mount_change, mount_remount,
-        unmount,
+        MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_bind_recursive,
+        mount_change, mount_remount, move_mount, open_tree, unmount,
     },
     net::sockopt::socket_peercred,
     process::geteuid,
+    thread::{LinkNameSpaceType, move_into_link_name_space},
 };
 
 use crate::files::Files;
@@ -47,6 +49,8 @@ const SHARED: [&str; 2] = ["/dev/shm", "/dev/mqueue"];
 
 /// Beside a mount that follows no links: the one that it was made from.
 const FIRST: &str = "first";
+/// Of a directory that is created, as Docker has it.
+const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 
 /// A file or directory that is kept open, so that its path may come to mean something else.
 #[derive(Debug)]
@@ -78,6 +82,47 @@ impl Place {
     fn note(&self) -> io::Result<String> {
         let Inode { device, number } = self.inode()?;
         Ok(format!("{device}:{number} {}", self.path.display()))
+    }
+
+    /// Creates the directories of a relative path below this one, and follows no link on the way.
+    fn make_below(&self, path: &Path) -> io::Result<()> {
+        let mut parent = self.opened.try_clone()?;
+        for part in path.components() {
+            let Component::Normal(name) = part else { continue };
+            match mkdirat(&parent, name, DIRECTORY_MODE) {
+                Err(Errno::EXIST) => {}
+                // The process's umask may have taken rights away.
+                made => made.and_then(|()| {
+                    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+                    fchmod(openat(&parent, name, flags, Mode::empty())?, DIRECTORY_MODE)
+                })?,
+            }
+            parent = openat(
+                &parent,
+                name,
+                OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+                Mode::empty(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Creates the directories of a relative path below this one, also where the agent's unit makes it read-only. Blocks.
+    ///
+    /// # Errors
+    /// The file system refuses, or a part of the path is a link.
+    pub fn make_directory(&self, path: &Path) -> io::Result<()> {
+        match self.make_below(path) {
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
+                let Inode { device, number } = self.inode()?;
+                let (source, inode) = (self.path.to_string_lossy(), format!("{device}:{number}"));
+                by_service_manager(
+                    &["--make", "--source", &source, "--inode", &inode, "--at"],
+                    &Path::new(".").join(path),
+                )
+            }
+            made => made,
+        }
     }
 
     fn inode(&self) -> io::Result<Inode> {
@@ -251,6 +296,24 @@ impl Holds {
         }
     }
 
+    /// Has [`remount`] run in a process of its own, since only one without threads can enter a container. Blocks.
+    ///
+    /// # Errors
+    /// That process fails.
+    pub fn remount(&self, source: &Path, pid: u32, target: &Path) -> io::Result<()> {
+        let words = ["--into", &pid.to_string(), "--source", &source.to_string_lossy(), "--at"];
+        if !self.is_seen_by_engine() {
+            return by_service_manager(&words, target);
+        }
+        let said =
+            Command::new(crate::host::program::path()?).arg("hold").args(words).arg(target).output()?;
+        if said.status.success() {
+            Ok(())
+        } else {
+            Err(io::Error::other(String::from_utf8_lossy(&said.stderr).into_owned()))
+        }
+    }
+
     /// Whether a path is one of those at which places are held.
     pub fn is_own(&self, path: &Path) -> bool {
         self.files.held().is_ok_and(|held| path.starts_with(held))
@@ -323,12 +386,36 @@ fn by_service_manager(words: &[&str], at: &Path) -> io::Result<()> {
 /// It is something else by now, or the kernel refuses.
 pub fn step(source: Option<&Path>, wanted: Option<&str>, at: &Path, no_links: bool) -> io::Result<()> {
     let Some(source) = source else { return release(at) };
+    bind(&reopen(source, wanted)?, at, no_links)
+}
+
+/// `orch-agent hold --make`: see [`Place::make_directory`].
+///
+/// # Errors
+/// The source is something else by now, or the file system refuses.
+pub fn make_step(source: &Path, wanted: Option<&str>, path: &Path) -> io::Result<()> {
+    reopen(source, wanted)?.make_below(path)
+}
+
+/// `orch-agent hold --into`: mounts a file in place of the one at `target` in a process's container.
+///
+/// # Errors
+/// The process has ended, or the kernel is older than 5.2.
+pub fn remount(source: &Path, pid: u32, target: &Path) -> io::Result<()> {
+    let mount = open_tree(CWD, source, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
+    let view = File::open(format!("/proc/{pid}/ns/mnt"))?;
+    move_into_link_name_space(view.as_fd(), Some(LinkNameSpaceType::Mount))?;
+    unmount(target, UnmountFlags::DETACH)?;
+    Ok(move_mount(&mount, "", CWD, target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
+}
+
+fn reopen(source: &Path, wanted: Option<&str>) -> io::Result<Place> {
     let place = Place::open(source)?;
     let Inode { device, number } = place.inode()?;
     if wanted != Some(&format!("{device}:{number}")) {
         return Err(io::Error::other(format!("{} is another one by now", source.display())));
     }
-    bind(&place, at, no_links)
+    Ok(place)
 }
 
 fn bind(place: &Place, at: &Path, no_links: bool) -> io::Result<()> {

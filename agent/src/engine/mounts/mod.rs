@@ -1,6 +1,7 @@
 //! The volumes and directories that containers mount.
 
 mod changes;
+mod directories;
 pub(crate) mod first_copy;
 pub mod hold;
 pub(crate) mod layers;

@@ -20,7 +20,7 @@ use bollard::{
 };
 use model::{
     policy::places::{clean, is_under, protected, system},
-    service::container::{ContainerSpec, MountSource},
+    service::container::{ContainerSpec, MountSource, Propagation},
 };
 
 use super::hold::{Holds, Place};
@@ -94,6 +94,9 @@ fn hold_each(
 ) -> Result<ContainerRequest, EngineError> {
     let mut request = request.clone();
     let mut spec: ContainerSpec = (*request.spec).clone();
+    let security = &spec.security;
+    let may_mount = security.privileged
+        || security.cap_add.iter().any(|name| name.ends_with("SYS_ADMIN") || name == "ALL");
     for (number, mount) in spec.mounts.iter_mut().enumerate() {
         let MountSource::Bind(source) = &mut mount.source else { continue };
         let Some(place) = open(source)? else { continue };
@@ -104,7 +107,15 @@ fn hold_each(
             read_only: mount.read_only,
         };
         judge(&found, own)?;
-        let path = match holds {
+        // A held place passes mounts on in one direction only. A container that may mount has the node anyway.
+        mount.propagation = match mount.propagation {
+            Propagation::Shared if !may_mount => Propagation::Slave,
+            Propagation::Rshared if !may_mount => Propagation::Rslave,
+            other => other,
+        };
+        let path = match holds
+            .filter(|_| !matches!(mount.propagation, Propagation::Shared | Propagation::Rshared))
+        {
             Some(holds) => holds.hold(container, number, &place).map_err(other)?,
             None => place.path.clone(),
         };
@@ -112,6 +123,21 @@ fn hold_each(
     }
     request.spec = Arc::new(spec);
     Ok(request)
+}
+
+/// Creates the missing directory of a bind mount, if the service may have it there. Blocks.
+pub(super) fn make(declared: &str, own: &[String]) -> Result<(), EngineError> {
+    let failed = |error| invalid(format!("directory {declared} cannot be created: {error}"));
+    let wanted = clean(declared);
+    let wanted = Path::new(&wanted);
+    let Some(existing) = wanted.ancestors().find(|path| path.exists()).filter(|path| *path != wanted) else {
+        return Ok(());
+    };
+    let (parent, rest) =
+        (Place::open(existing).map_err(failed)?, wanted.strip_prefix(existing).unwrap_or(wanted));
+    let path = clean(text(declared, &parent.path.join(rest))?);
+    judge(&Found { declared, expected: expected(declared), path, read_only: false }, own)?;
+    parent.make_directory(rest).map_err(failed)
 }
 
 /// Whether this node has all these paths. Blocks.
@@ -204,11 +230,11 @@ fn text<'a>(declared: &str, real: &'a Path) -> Result<&'a str, EngineError> {
         .ok_or_else(|| invalid(format!("the mount {declared} leads to {}, which is no text", real.display())))
 }
 
-fn invalid(message: String) -> EngineError {
+pub(super) fn invalid(message: String) -> EngineError {
     EngineError { kind: EngineErrorKind::Invalid, message }
 }
 
-fn other(message: String) -> EngineError {
+pub(super) fn other(message: String) -> EngineError {
     EngineError { kind: EngineErrorKind::Other, message }
 }
 
@@ -245,6 +271,8 @@ mod tests {
             read_only: false,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         let mounts = vec![bind(data.path().to_str().unwrap()), bind("/nonexistent/data")];
         let request = ContainerRequest {

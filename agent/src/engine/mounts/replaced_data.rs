@@ -110,6 +110,8 @@ mod tests {
             read_only: false,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         let paths = |all: &[&str]| all.iter().map(|path| (*path).to_owned()).collect::<Paths>();
         let [before, after] = mounted.map(|all| all.iter().map(mount).collect());

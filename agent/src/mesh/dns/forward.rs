@@ -10,13 +10,12 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use mesh::names::DNS_PORT;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
     time::{Instant, timeout, timeout_at},
 };
-
-use super::PORT;
 
 /// One resolver may take this long until the next is asked.
 const EACH: Duration = Duration::from_millis(900);
@@ -61,7 +60,7 @@ impl Forwarder {
     ) -> Option<Vec<u8>> {
         let mut asked = question.to_vec();
         asked.get_mut(..NUMBER)?.copy_from_slice(&number.to_be_bytes());
-        let resolvers = resolvers.into_iter().map(|resolver| SocketAddr::from((resolver, PORT)));
+        let resolvers = resolvers.into_iter().map(|resolver| SocketAddr::from((resolver, DNS_PORT)));
         let mut answer = self.ask_in_turn(resolvers, &asked, by_tcp).await?;
         answer[..NUMBER].copy_from_slice(&question[..NUMBER]);
         Some(answer)

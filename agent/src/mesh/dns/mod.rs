@@ -15,27 +15,27 @@ mod server;
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddrV4},
+    net::SocketAddrV4,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
 };
 
-use mesh::Table;
+use mesh::{
+    Table,
+    names::{DNS_PORT, MOVED_DNS_PORT},
+};
 use model::id::NetworkId;
 use tokio_util::sync::CancellationToken;
 
 use super::proxy::ProxyState;
 use crate::host::resolvers::Resolvers;
 
-/// Where names are asked for.
-const PORT: u16 = 53;
-
 /// The servers that run.
 #[derive(Debug)]
 pub struct Names {
     proxy: Arc<ProxyState>,
     resolvers: Arc<Resolvers>,
-    running: Mutex<BTreeMap<NetworkId, (Ipv4Addr, CancellationToken)>>,
+    running: Mutex<BTreeMap<NetworkId, (SocketAddrV4, CancellationToken)>>,
 }
 
 impl Names {
@@ -48,8 +48,12 @@ impl Names {
     /// Answers on the gateways of the table's networks, and says where that cannot be done.
     pub fn reconcile(&self, table: &Table) -> Vec<String> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_wanted = |id: &NetworkId, gateway: Ipv4Addr| {
-            table.networks.iter().any(|n| n.route.network == *id && n.route.gateway() == gateway)
+        let port = if table.frees_dns_port { MOVED_DNS_PORT } else { DNS_PORT };
+        let is_wanted = |id: &NetworkId, address: SocketAddrV4| {
+            table
+                .networks
+                .iter()
+                .any(|n| n.route.network == *id && SocketAddrV4::new(n.route.gateway(), port) == address)
         };
         running.retain(|id, (gateway, stop)| {
             is_wanted(id, *gateway) || {
@@ -63,8 +67,9 @@ impl Names {
             if running.contains_key(&id) {
                 continue;
             }
-            match server::start(&self.proxy, &self.resolvers, id, SocketAddrV4::new(gateway, PORT)) {
-                Ok(stop) => drop(running.insert(id, (gateway, stop))),
+            let address = SocketAddrV4::new(gateway, port);
+            match server::start(&self.proxy, &self.resolvers, id, address) {
+                Ok(stop) => drop(running.insert(id, (address, stop))),
                 Err(error) => {
                     let name = &network.route.name;
                     let hint = match error.kind() {

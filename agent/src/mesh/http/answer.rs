@@ -56,7 +56,7 @@ pub struct Begun {
 impl Begun {
     /// Reads an answer's head and what came with it. What was said in between (1xx) is left out:
     /// nobody asked for it.
-    pub fn read(bytes: &[u8], terms: Terms, cookie: Option<&str>) -> Reading<Self> {
+    pub fn read(bytes: &[u8], terms: Terms, added: Added<'_>) -> Reading<Self> {
         let mut rest = bytes;
         loop {
             let mut space = space();
@@ -67,10 +67,10 @@ impl Begun {
                     rest = &rest[response.head..]
                 }
                 Reading::Whole(response) if response.status == SWITCHING => {
-                    return Self::switched(&response, &rest[response.head..], terms, cookie);
+                    return Self::switched(&response, &rest[response.head..], terms, added);
                 }
                 Reading::Whole(response) => {
-                    return Self::of(&response, &rest[response.head..], terms, cookie);
+                    return Self::of(&response, &rest[response.head..], terms, added);
                 }
                 Reading::Malformed(why) => return Reading::Malformed(why),
                 Reading::TooLarge => return Reading::TooLarge,
@@ -79,12 +79,12 @@ impl Begun {
         }
     }
 
-    fn of(response: &Response<'_, '_>, bytes: &[u8], terms: Terms, cookie: Option<&str>) -> Reading<Self> {
+    fn of(response: &Response<'_, '_>, bytes: &[u8], terms: Terms, added: Added<'_>) -> Reading<Self> {
         let mut out = Vec::with_capacity(response.head + bytes.len() + 128);
         let is_endless = terms.is_old && matches!(response.framing, Framing::Chunked | Framing::Close);
         let closes = terms.closes || is_endless;
         let connection = terms.connection(closes);
-        let added = Added { cookie, date: None, connection, is_old: terms.is_old };
+        let added = Added { connection, is_old: terms.is_old, ..added };
         if response.is_dated {
             response.forward(&mut out, added);
         } else {
@@ -119,15 +119,10 @@ impl Begun {
 
     /// The connection is a WebSocket from here on, and what follows is already said on it. Nothing
     /// is to be said of a protocol that nobody asked for.
-    fn switched(
-        response: &Response<'_, '_>,
-        bytes: &[u8],
-        terms: Terms,
-        cookie: Option<&str>,
-    ) -> Reading<Self> {
+    fn switched(response: &Response<'_, '_>, bytes: &[u8], terms: Terms, added: Added<'_>) -> Reading<Self> {
         let mut out = Vec::new();
         if terms.upgrades && response.upgrades {
-            response.forward(&mut out, Added { cookie, connection: Some("upgrade"), ..Added::default() });
+            response.forward(&mut out, Added { connection: Some("upgrade"), ..added });
             out.extend_from_slice(bytes);
         }
         Reading::Whole(Self {

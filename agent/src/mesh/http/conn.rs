@@ -8,7 +8,10 @@ use std::{
 };
 
 use http::StatusCode;
-use mesh::{balance::Failure, http1::Reading};
+use mesh::{
+    balance::Failure,
+    http1::{Reading, response::Added},
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
     time::Instant,
@@ -149,7 +152,7 @@ impl ReplicaConn {
         }
     }
 
-    /// Sends a request and waits until its answer begins.
+    /// Sends a request, as `bytes`, and waits until its answer begins.
     ///
     /// # Errors
     /// There is no answer; the connection is of no use any more.
@@ -157,11 +160,12 @@ impl ReplicaConn {
         &mut self,
         client: &mut Client<'_, S>,
         asked: &Asked,
+        bytes: &[u8],
         terms: Terms,
-        cookie: Option<&str>,
+        added: Added<'_>,
         mut wait: Wait<'_>,
     ) -> Result<Begun, Unanswered> {
-        let (bytes, mut sending, mut read) = (&asked.request.bytes[..], Sending::default(), Vec::new());
+        let (mut sending, mut read) = (Sending::default(), Vec::new());
         if let Some(upload) = &mut client.upload {
             upload.offer(wait.timeout());
         }
@@ -186,7 +190,7 @@ impl ReplicaConn {
                 }
             }
             let terms = Terms { closes: terms.closes || client.is_unfinished(), ..terms };
-            match self.poll_answer(cx, &mut read, terms, cookie) {
+            match self.poll_answer(cx, &mut read, terms, added) {
                 Poll::Ready(Err(Unanswered::Failed(failure))) => {
                     return Poll::Ready(Err(failed(failure, client.is_unfinished())));
                 }
@@ -266,7 +270,7 @@ impl ReplicaConn {
         cx: &mut Context<'_>,
         read: &mut Vec<u8>,
         terms: Terms,
-        cookie: Option<&str>,
+        added: Added<'_>,
     ) -> Poll<Result<Begun, Unanswered>> {
         let fails = |failure| Poll::Ready(Err(Unanswered::Failed(failure)));
         // The replica works, and another one would give this client the same answer.
@@ -288,7 +292,7 @@ impl ReplicaConn {
                     read.extend_from_slice(into.filled());
                     &read[..]
                 };
-                match Begun::read(bytes, terms, cookie) {
+                match Begun::read(bytes, terms, added) {
                     Reading::Whole(begun) => return Poll::Ready(Ok(begun)),
                     Reading::Malformed(_) => return fails(Failure::Malformed),
                     Reading::TooLarge => return too_large(),

@@ -14,20 +14,22 @@ use mesh::{
     Table,
     balance::{Draw, Failure, HANGS, HANGS_SURELY},
     http as rules,
+    http1::response::Added,
     retry::Body,
     table::{HttpRoute, HttpRoutes, Port, Replica},
 };
-use model::{id::ServiceId, traffic::route::Backend};
+use model::traffic::route::Backend;
 use tokio::time::Instant;
 
 use super::{
     answer::{Begun, SWITCHING, Terms},
     client::{Asked, Client, ClientStream, Next},
     conn::{ReplicaConn, Unanswered},
+    entrance,
     http2::{conn::Http2Conn, replica::Http2Exchange},
     pool::since,
     pump,
-    reply::{Reply, Unrouted, found, in_words, to_https},
+    reply::{Reply, Unrouted, found, in_words},
     state::Arrival,
     tries::{Failed, Tries},
     upload::Upload,
@@ -86,35 +88,37 @@ async fn answer<S: ClientStream>(
     is_refused: Option<&AtomicBool>,
 ) -> bool {
     let proxy = &arrival.proxy;
-    let mut table = proxy.table.load_full();
-    if let Some(answer) = table.challenge(asked.request.path()) {
+    let first = proxy.table.load_full();
+    if let Some(answer) = first.challenge(asked.request.path()) {
         return client.refuse(found(answer), Some(asked)).await;
     }
-    let (service, mut note) = match find(&table, arrival, asked) {
+    let (admitted, mut note) = match find(&first, arrival, asked) {
         Ok(route) => {
-            let (service, mut note) = (route.service.id, note(arrival, route, asked));
-            if let Some(port) = route.settings.redirect_https.filter(|_| !asked.secure) {
-                let host = rules::without_port(asked.request.host());
-                let redirect = to_https(host, port, asked.request.target());
-                return refuse(client, service, redirect, asked, &mut note).await;
+            let mut note = note(arrival, route, asked);
+            if let Some(refusal) = entrance::refusal(arrival, route, asked) {
+                return refuse(client, route, refusal, asked, &mut note).await;
             }
             if route.service.endpoints.is_empty() {
-                return refuse(client, service, Unrouted::NoReplica.refusal(), asked, &mut note).await;
+                return refuse(client, route, Unrouted::NoReplica.refusal(), asked, &mut note).await;
             }
-            (service, note)
+            (route, note)
         }
         // Without a request the connection ends: a proxy would go on to send cookies in clear, and
         // a new connection is served if the port is one of TCP by now.
         Err(why @ (Unrouted::Plain | Unrouted::Port)) => return client.refuse(why.refusal(), None).await,
         Err(why) => return client.refuse(why.refusal(), Some(asked)).await,
     };
-    proxy.balancer().budget(service).deposit();
+    proxy.balancer().budget(admitted.service.id).deposit();
+    let mut newer = None;
     let (mut failed, mut began) = (Failure::Unreachable, asked.began);
     // Tries the replicas of a table; when none of them takes the request, those of the next one.
-    while let Ok(route) = find(&table, arrival, asked) {
+    loop {
+        let table = newer.as_ref().unwrap_or(&first);
+        let route = if newer.is_some() { find(table, arrival, asked).ok() } else { Some(admitted) };
+        let Some(route) = route.filter(|route| route.key == admitted.key) else { break };
         let deadline = asked.began + route.settings.timeout;
         if !route.service.endpoints.is_empty() {
-            let exchange = Exchange { arrival, table: &table, route, asked, began, deadline };
+            let exchange = Exchange { arrival, table, route, asked, began, deadline };
             match exchange.run(client, &mut note).await {
                 Ran::Answered { goes_on } => return goes_on,
                 Ran::Failed(failure) => {
@@ -124,8 +128,8 @@ async fn answer<S: ClientStream>(
                 Ran::Untaken(failure) => failed = failure,
             }
         }
-        match proxy.newer(&table, deadline.min(asked.began + NEWER)).await {
-            Some(newer) => (table, began) = (newer, Instant::now()),
+        match proxy.newer(table, deadline.min(asked.began + NEWER)).await {
+            Some(table) => (newer, began) = (Some(table), Instant::now()),
             None => break,
         }
     }
@@ -137,7 +141,7 @@ async fn answer<S: ClientStream>(
     {
         is_refused.store(true, Ordering::Relaxed);
     }
-    refuse(client, service, in_words(failed), asked, &mut note).await
+    refuse(client, admitted, in_words(failed), asked, &mut note).await
 }
 
 fn note(arrival: &Arrival, route: &HttpRoute, asked: &Asked) -> Note {
@@ -158,13 +162,17 @@ fn note(arrival: &Arrival, route: &HttpRoute, asked: &Asked) -> Note {
 /// Answers a request to a service in our own words, which is counted and noted.
 async fn refuse<S: ClientStream>(
     client: &mut Client<'_, S>,
-    service: ServiceId,
-    refusal: Reply,
+    route: &HttpRoute,
+    mut refusal: Reply,
     asked: &Asked,
     note: &mut Note,
 ) -> bool {
     let status = refusal.status().as_u16();
-    client.arrival.proxy.balancer().refuse(service, status);
+    // Maintenance is no failure of the service.
+    if route.service.maintenance.is_none() {
+        client.arrival.proxy.balancer().refuse(route.service.id, status);
+    }
+    entrance::add_headers(route, &mut refusal);
     note.refused(status);
     if !asked.terms.to_head {
         note.passed(refusal.body().len());
@@ -224,6 +232,9 @@ impl Exchange<'_> {
         let draw = cookie.map(|_| Draw::of_session(&cookies, self.asked.client.ip()));
         let mut tries = Tries::new(proxy, self.route, named.map(|replica| replica.task), draw);
         let mut now = self.began;
+        let stripped = settings.strip_prefix.then(|| self.asked.request.without_prefix(&settings.path));
+        let bytes = stripped.as_ref().unwrap_or(&self.asked.request.bytes);
+        let headers = Some(&settings.response_headers).filter(|headers| !headers.is_empty());
         if let Some(upload) = &mut client.upload {
             let is_http2 = self.route.settings.backend == Backend::H2c;
             upload.is_stream = is_http2 && self.asked.request.is_grpc();
@@ -253,7 +264,8 @@ impl Exchange<'_> {
                         wait.keep_session(self.deadline);
                     }
                     let fresh = self.fresh_cookie(replica, cookie);
-                    match conn.ask(client, self.asked, self.terms(), fresh.as_deref(), wait).await {
+                    let added = Added { cookie: fresh.as_deref(), headers, ..Added::default() };
+                    match conn.ask(client, self.asked, bytes, self.terms(), added, wait).await {
                         Ok(begun) => {
                             ticket.answered(begun.status);
                             let goes_on = self.pass_on(client, begun, conn, ticket, note).await;
@@ -261,7 +273,7 @@ impl Exchange<'_> {
                         }
                         Err(Unanswered::Failed(failure)) => (failure, conn.had_ended()),
                         Err(Unanswered::Refused(refusal)) => {
-                            let goes_on = refuse(client, service.id, refusal, self.asked, note).await;
+                            let goes_on = refuse(client, self.route, refusal, self.asked, note).await;
                             return Ran::Answered { goes_on };
                         }
                         Err(Unanswered::ClientGone) => return Ran::Answered { goes_on: false },

@@ -15,6 +15,7 @@ mod client;
 mod conn;
 mod date;
 mod engine;
+mod entrance;
 mod http2;
 mod kept;
 mod patience;

@@ -93,6 +93,8 @@ pub fn in_words(failure: Failure) -> Reply {
 pub fn in_grpc(refusal: &Reply) -> Reply {
     let status = match refusal.status() {
         StatusCode::NOT_FOUND => "12",
+        StatusCode::FORBIDDEN => "7",
+        StatusCode::TOO_MANY_REQUESTS => "8",
         StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => "14",
         StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => "4",
         _ => "13",

@@ -1,7 +1,12 @@
 //! What the HTTP connections share beyond what all connections do, and one of them as it came in.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
+use mesh::rate_limit::RateLimiter;
 use rpc::admission::Place;
 
 use super::{kept::Budget, pool::Pools, secure::Certificates};
@@ -24,13 +29,19 @@ pub struct HttpState {
     pub certificates: Arc<Certificates>,
     /// What requests are written to.
     pub access: Arc<AccessLog>,
+    rate_limiter: Mutex<RateLimiter>,
 }
 
 impl HttpState {
     /// With no connections and no certificates yet.
     pub fn new(access: AccessLog) -> Self {
         let (pools, kept, certificates) = Default::default();
-        Self { pools, kept, certificates, access: Arc::new(access) }
+        Self { pools, kept, certificates, access: Arc::new(access), rate_limiter: Mutex::default() }
+    }
+
+    /// The recent requests of clients on routes with a rate limit.
+    pub fn rate_limiter(&self) -> MutexGuard<'_, RateLimiter> {
+        self.rate_limiter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use mesh::peer_stream::Kind;
 use mesh::{
     balance::{Failure, HANGS},
     table::{HttpRoute, Replica},
@@ -152,7 +153,7 @@ impl Question {
             Backend::H2c => HTTP2_OPENING.to_vec(),
             Backend::Http1 => format!(
                 "HEAD {} HTTP/1.1\r\nhost: {}\r\nuser-agent: orch-agent (does it answer)\r\nconnection: close\r\n\r\n",
-                route.settings.path, host
+                if route.settings.strip_prefix { "/" } else { &route.settings.path }, host
             )
             .into_bytes(),
         };
@@ -191,7 +192,7 @@ async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
 async fn node_answers(proxy: &ProxyState, replica: &Replica, port: u16) -> bool {
     replica.node == proxy.node
         || matches!(
-            proxy.peers.open(replica.node, replica.task, port, NOBODY).await,
+            proxy.peers.open(replica.node, replica.task, port, NOBODY, Kind::Service).await,
             Ok(_) | Err(Failure::Withdrawn)
         )
 }

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use futures_util::future::OptionFuture;
 use mesh::{
     balance::Failure,
-    peer_stream::{Answer, HEADER, Header},
+    peer_stream::{Answer, HEADER, Header, Kind},
 };
 use model::id::{NodeId, ServiceId, TaskId};
 use tokio::{
@@ -19,12 +19,13 @@ use yamux::Stream;
 use super::{
     conn::PeerConn,
     outage::Watch,
-    stream::{PeerStream, Purpose},
+    stream::{PeerStream, Purpose, answer},
 };
 use crate::mesh::{
     dial::{self, Backend},
     duplex,
     proxy::ProxyState,
+    udp,
 };
 
 /// A header is sent with the stream's opening; whoever takes longer is broken.
@@ -65,9 +66,14 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
     let mut bytes = [0; HEADER];
     let Ok(Ok(_)) = timeout(HEAD, stream.read_exact(&mut bytes)).await else { return };
     match Header::decode(&bytes) {
-        Some(Header::Open { task, port, client }) if !conn.is_distrusted() => {
+        Some(Header::Open { task, port, client, kind }) if !conn.is_distrusted() => {
             tracing::trace!(%task, port, %client, node = %conn.node, "a stream");
-            carry(&proxy, task, port, client.ip(), &mut stream).await;
+            match kind {
+                Kind::Datagrams => Box::pin(udp::serve_stream(&proxy, task, port, client.ip(), stream)).await,
+                Kind::Service | Kind::Direct => {
+                    carry(open(&proxy, task, port, client.ip(), kind).await, &mut stream).await
+                }
+            }
         }
         Some(Header::Retire) => {
             conn.set_retired();
@@ -83,8 +89,8 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
     }
 }
 
-async fn carry(proxy: &ProxyState, task: TaskId, port: u16, client: IpAddr, stream: &mut PeerStream) {
-    match open(proxy, task, port, client).await {
+async fn carry(opened: Result<(Backend, ServiceId), Answer>, stream: &mut PeerStream) {
+    match opened {
         Ok((mut backend, service)) => {
             stream.set_purpose(Purpose::Inbound(service));
             if answer(stream, Answer::Open).await.is_ok() {
@@ -106,18 +112,16 @@ async fn open(
     task: TaskId,
     port: u16,
     client: IpAddr,
+    kind: Kind,
 ) -> Result<(Backend, ServiceId), Answer> {
-    let local = proxy.table.load().local(task).cloned().ok_or(Answer::NoSuchTask)?;
-    let opened = dial::open_local(proxy, task, local.address, port, client).await;
+    let table = proxy.table.load_full();
+    let local = if kind == Kind::Direct { table.container(task) } else { table.local(task) };
+    let local = local.ok_or(Answer::NoSuchTask)?;
+    let opened = dial::open_local(proxy, task, local.address, port, client, kind).await;
     opened.map(|backend| (backend, local.service)).map_err(|failure| match failure {
         Failure::Withdrawn => Answer::Draining,
         Failure::Unreachable | Failure::Broken | Failure::Malformed | Failure::Late | Failure::Hung => {
             Answer::Unreachable
         }
     })
-}
-
-async fn answer(stream: &mut PeerStream, answer: Answer) -> std::io::Result<()> {
-    stream.write_u8(answer.encode()).await?;
-    stream.flush().await
 }

@@ -19,6 +19,7 @@ pub mod set;
 pub mod stream;
 
 pub use dialler::{expected, keep_links};
+
 pub use listener::Listener;
 
 /// Connections to a node: a second one, so that one stalled by bulk does not hold up the rest.

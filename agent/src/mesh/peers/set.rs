@@ -8,7 +8,11 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::{Table, balance::Failure, peer_stream::Header};
+use mesh::{
+    Table,
+    balance::Failure,
+    peer_stream::{Header, Kind},
+};
 use model::{
     id::{NodeId, TaskId},
     traffic::route::PeerRoute,
@@ -131,12 +135,13 @@ impl Peers {
         task: TaskId,
         port: u16,
         client: SocketAddr,
+        kind: Kind,
     ) -> Result<(PeerStream, Arc<PeerConn>), Failure> {
         let conn = timeout(CONNECT, self.conn(node)).await.map_err(|_| Failure::Unreachable)?;
         if conn.is_filling() {
             self.look_again();
         }
-        let opened = timeout(OPEN, conn.open(Header::Open { task, port, client })).await;
+        let opened = timeout(OPEN, conn.open(Header::Open { task, port, client, kind })).await;
         let stream = opened.unwrap_or(Err(Failure::Unreachable))?;
         Ok((stream, conn))
     }

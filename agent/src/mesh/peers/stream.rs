@@ -16,8 +16,10 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
+use mesh::peer_stream::Answer;
 use mesh::peer_stream::Header;
 use model::id::ServiceId;
+use tokio::io::AsyncWriteExt;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Handle,
@@ -26,6 +28,12 @@ use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use yamux::Stream;
 
 use super::conn::PeerConn;
+
+/// Tells the other node whether its stream is open.
+pub async fn answer(stream: &mut PeerStream, answer: Answer) -> io::Result<()> {
+    stream.write_u8(answer.encode()).await?;
+    stream.flush().await
+}
 
 /// A stream of a connection.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use spec_flags::file;
 
 pub use change::{keeps_migrations, remove, send, warn_of_way_back};
 
-use super::{Session, inspect, logs, ps, scale};
+use super::{Session, inspect, logs, names, ps, scale};
 use crate::{
     args::{ListFlags, ServiceCommand},
     client::Client,
@@ -41,6 +41,7 @@ pub async fn run(session: &Session, command: ServiceCommand) -> Result<Code, Fai
         }
         ServiceCommand::Inspect { services, spec } => inspect_all(session, &services, spec).await,
         ServiceCommand::Endpoints { service } => endpoints(session, service).await,
+        ServiceCommand::Maintenance { service, state } => maintenance(session, &service, state == "on").await,
         ServiceCommand::Logs(logs) => logs::run(session, logs).await,
     }
 }
@@ -50,6 +51,17 @@ async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
     let mut rows: Vec<_> = rows.into_iter().filter(|row| row.service.job.is_none()).collect();
     rows.sort_by(|one, other| one.service.spec.name.cmp(&other.service.spec.name));
     session.list(flags, &rows, |row| row.service.id.to_string(), || rows::services(&rows))?;
+    Ok(Code::DONE)
+}
+
+async fn maintenance(session: &Session, reference: &str, enabled: bool) -> Result<Code, Failure> {
+    let client = session.client()?;
+    let service = names::service_or_main(&client, reference).await?.0.service.spec.name.clone();
+    client.change(Request::SetMaintenance { service: service.clone(), enabled }).await?;
+    let state = if enabled { "on" } else { "off" };
+    session.print(&serde_json::json!({ "service": service, "maintenance": enabled }), || {
+        format!("{service}: maintenance is {state}")
+    });
     Ok(Code::DONE)
 }
 

@@ -28,6 +28,7 @@ pub(super) fn check(session: &Session, files: &ComposeFiles, all: bool) -> Resul
     if problems.is_empty() {
         advise(&stack);
     }
+    stack.add_advice();
     let refused = problems
         .into_iter()
         .map(|problem| Remark { path: problem.path, verdict: Verdict::Refused(problem.message.to_string()) });
@@ -36,6 +37,14 @@ pub(super) fn check(session: &Session, files: &ComposeFiles, all: bool) -> Resul
     let remarks: Vec<&Remark> = stack.remarks.iter().filter(shown).collect();
     session.print(&remarks, || checked(&stack, &remarks));
     Ok(code)
+}
+
+/// `stack config`
+pub(super) fn config(session: &Session, files: &ComposeFiles) -> Result<Code, Failure> {
+    let stack = compose::read(&options(files), &Local)?;
+    let yaml = stack.to_yaml()?;
+    session.print(&stack.resolved, || yaml.trim_end().to_owned());
+    Ok(Code::DONE)
 }
 
 fn options(files: &ComposeFiles) -> compose::Options {
@@ -59,7 +68,7 @@ fn options(files: &ComposeFiles) -> compose::Options {
 fn tell(remarks: &[Remark]) {
     for remark in remarks {
         match &remark.verdict {
-            Verdict::Honoured | Verdict::Refused(_) => {}
+            Verdict::Honoured | Verdict::NeedsGrant(_) | Verdict::Refused(_) => {}
             Verdict::Mapped(how) => output::note(format!("{}: {how}", remark.path)),
             Verdict::Ignored(instead) => output::warn(format!("{} has no effect: {instead}", remark.path)),
         }
@@ -83,6 +92,7 @@ fn checked(stack: &Stack, remarks: &[&Remark]) -> String {
             Verdict::Honoured => ("yes", ""),
             Verdict::Mapped(how) => ("in its way", how.as_str()),
             Verdict::Ignored(instead) => ("no effect", instead.as_str()),
+            Verdict::NeedsGrant(what) => ("with a grant", what.as_str()),
             Verdict::Refused(why) => ("refused", why.as_str()),
         };
         table.row([remark.path.clone(), here.to_owned(), text.to_owned()]);

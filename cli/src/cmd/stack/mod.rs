@@ -7,6 +7,7 @@ mod deploy;
 mod diff;
 mod fields;
 mod files;
+mod logins;
 
 use futures_util::future::join_all;
 use model::{
@@ -30,8 +31,11 @@ use crate::{
 /// Why it did not do what it was asked.
 pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failure> {
     match command {
-        StackCommand::Deploy { files, prune, wait } => {
-            let stack = files::read(&files, prune)?;
+        StackCommand::Deploy { files, prune, with_registry_auth, wait } => {
+            let mut stack = files::read(&files, prune)?;
+            if with_registry_auth {
+                logins::add(&mut stack)?;
+            }
             deploy::run(
                 session,
                 &stack.name,
@@ -48,6 +52,7 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             }
         }
         StackCommand::Check { files, all } => files::check(session, &files, all),
+        StackCommand::Config { files } => files::config(session, &files),
         StackCommand::Ls(flags) => list(session, &flags).await,
         StackCommand::Ps { stack, all, list } => {
             let services = services(&session.client()?, &stack).await?;

@@ -11,7 +11,7 @@ use model::{
 use planted::Bug;
 
 use crate::{
-    container::{Container, Phase},
+    container::{Container, Phase, PostStart},
     engine::{EngineError, EngineErrorKind, OpOutcome},
     prepare::Failure,
     reconcile::may_come_back,
@@ -77,7 +77,8 @@ fn succeeded(task: &mut Task, call: Call, outcome: OpOutcome, context: &mut Cont
         (Call::Remove { container }, _) => {
             task.gone(&container, context);
         }
-        (Call::Diagnose { .. } | Call::Remedy { .. } | Call::Switch { .. }, _) => {}
+        (Call::PostStart { container }, _) => set_post_start(task, &container, PostStart::Done),
+        (Call::Diagnose { .. } | Call::Remedy { .. } | Call::Switch { .. } | Call::PreStop { .. }, _) => {}
         (Call::Examine { container }, OpOutcome::Container(view)) => {
             if let Some(container) = task.containers.get_mut(&container) {
                 container.cause = view.cause.map(|cause| *cause);
@@ -150,7 +151,19 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
         }
         Call::Look { .. } | Call::LookByName => task.pause_until = Some(context.now + PAUSE),
         // It is stopped next, whatever became of the question.
-        Call::Diagnose { .. } => doubt(task, &call),
+        Call::Diagnose { .. } | Call::PreStop { .. } => doubt(task, &call),
+        Call::PostStart { .. } if error.kind == EngineErrorKind::Unavailable => {
+            task.pause_until = Some(context.now + PAUSE)
+        }
+        // The container may have ended by itself meanwhile.
+        Call::PostStart { container } => {
+            set_post_start(
+                task,
+                container,
+                PostStart::Failed(message!(HookFailed { hook: "post_start", detail: error.message })),
+            );
+            doubt(task, &call);
+        }
         // The readiness probe says whether it helped.
         Call::Remedy { .. } => {}
         // It serves as well as before.
@@ -166,6 +179,12 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
         }
         // It stays unexplained.
         Call::Examine { .. } => {}
+    }
+}
+
+fn set_post_start(task: &mut Task, container: &str, state: PostStart) {
+    if let Some(container) = task.containers.get_mut(container) {
+        container.post_start = state;
     }
 }
 
@@ -190,6 +209,8 @@ fn doubt(task: &mut Task, call: &Call) {
         | Call::Look { container }
         | Call::Diagnose { container }
         | Call::Remedy { container }
+        | Call::PostStart { container }
+        | Call::PreStop { container }
         | Call::Switch { container, .. }
         | Call::Examine { container } => task.doubt(container),
         Call::Pull => {}
@@ -219,12 +240,19 @@ fn prepare_failed(
 pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
     match call {
         Call::Pull => show(task, TaskState::Preparing, message!(PullingImage)),
-        Call::Create | Call::Start { .. } => show(task, TaskState::Starting, Message::NONE),
-        Call::Stop { container } => {
+        Call::Create => show(task, TaskState::Starting, Message::NONE),
+        Call::Start { container } => {
+            show(task, TaskState::Starting, Message::NONE);
+            if task.spec().is_some_and(|spec| !spec.post_start.is_empty()) {
+                set_post_start(task, container, PostStart::Pending);
+            }
+        }
+        Call::Stop { container } | Call::PreStop { container } => {
             let unfit = task.is_wanted();
             if let Some(container) = task.containers.get_mut(container).filter(|c| c.phase == Phase::Running)
             {
                 (container.unfit, container.stopped_for) = (unfit, container.fitness().1);
+                container.pre_stopped = true;
             }
         }
         Call::Look { container } => {
@@ -258,7 +286,7 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
                 (container.unfit, container.stopped_for) = (unfit, container.fitness().1);
             }
         }
-        Call::Remove { .. } | Call::LookByName => {}
+        Call::Remove { .. } | Call::LookByName | Call::PostStart { .. } => {}
     }
 }
 

@@ -126,6 +126,7 @@ impl EngineHealth {
             cpu_millis: self.facts.cpu_millis,
             memory: self.facts.memory,
             volumes: self.facts.volumes.clone(),
+            local_repositories: self.facts.local_repositories.clone(),
             volumes_with_options: &self.volumes_with_options & &self.facts.volumes,
             engine_ok: self.answers(),
             engine_lost: self.lost,
@@ -138,6 +139,10 @@ impl EngineHealth {
         let known = self.facts.volumes.len();
         self.facts.volumes.extend(names.into_iter().take(MAX_VOLUMES.saturating_sub(known)));
         self.facts.volumes.len() != known
+    }
+
+    pub(crate) fn lists_repositories(&mut self, names: BTreeSet<String>) {
+        self.facts.local_repositories = names;
     }
 
     /// The engine has these volumes and no others. Returns whether that is news.

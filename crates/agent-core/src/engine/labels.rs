@@ -13,7 +13,8 @@ use model::{
 pub const CLUSTER: &str = "orch.cluster";
 /// The label that names the node.
 pub const NODE: &str = "orch.node";
-const SERVICE: &str = "orch.service";
+/// The service's id.
+pub const SERVICE: &str = "orch.service";
 /// The label with the service's name.
 pub const SERVICE_NAME: &str = "orch.service.name";
 /// The label with the number of the replica's slot.

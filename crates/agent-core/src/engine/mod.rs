@@ -12,6 +12,7 @@ pub mod labels;
 
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
 
+use model::service::hook::LifecycleHook;
 use model::{
     id::TaskId,
     message,
@@ -90,6 +91,17 @@ pub enum EngineCall {
         /// A program that outlasts its time is not ended.
         runs_on: bool,
     },
+    /// Runs commands in a container, one after the other, until one fails or the time is over.
+    RunHooks {
+        /// Its id.
+        container: String,
+        /// The commands.
+        hooks: Vec<LifecycleHook>,
+        /// The time for all of them.
+        within: Duration,
+        /// Whose attempt it is.
+        attempt: AttemptId,
+    },
     /// Look at a container. Answered by [`OpOutcome::Container`] or [`EngineErrorKind::NotFound`].
     Inspect {
         /// Its id or its name.
@@ -103,6 +115,8 @@ pub enum EngineCall {
         registry: DefaultRegistry,
         /// What was pulled earlier is no answer while the registry gives none.
         current: bool,
+        /// In place of the node's own login.
+        login: Option<Login>,
     },
 }
 

@@ -81,7 +81,7 @@ impl Engine {
                 Err(error(EngineErrorKind::Conflict, "the container is running"))
             }
             EngineCall::Remove { container, .. } => self.remove(container, now),
-            EngineCall::Diagnose { .. } => Ok(OpOutcome::Done),
+            EngineCall::Diagnose { .. } | EngineCall::RunHooks { .. } => Ok(OpOutcome::Done),
             EngineCall::Inspect { container } => Ok(OpOutcome::Container(view(self.find(container)?, now))),
             EngineCall::ResolveImage { image, .. } => {
                 Ok(OpOutcome::Resolved(ImagePin::Digest(format!("{image}@sha256:1"))))

@@ -132,6 +132,7 @@ impl World {
                 | Action::OpenExec { .. }
                 | Action::SearchLogs { .. }
                 | Action::OpenStats { .. }
+                | Action::MeasureLoad { .. }
                 | Action::Authority { .. }
                 | Action::Mesh(_)
                 | Action::ListPorts { .. }

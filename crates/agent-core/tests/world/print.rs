@@ -23,6 +23,9 @@ pub fn action(action: &Action) -> Option<String> {
             format!("logs {}", ids.join(" "))
         }
         Action::SearchLogs { service, .. } => format!("what is kept of the logs of {service}"),
+        Action::MeasureLoad { cpu, requests } => {
+            format!("measure the load of {} tasks", cpu.len() + requests.len())
+        }
         Action::OpenStats { tasks, .. } => format!("what {} tasks use", tasks.len()),
         Action::OpenExec { container, .. } => {
             format!("run a command in {}", container.as_deref().unwrap_or("no container"))
@@ -73,6 +76,7 @@ fn message_of(message: &AgentMessage) -> Option<String> {
         AgentMessage::ImageResolved { image, outcome } => format!("{image} is {outcome:?}"),
         AgentMessage::Routed(version) => format!("routed by {}.{}", version.session, version.sequence),
         AgentMessage::Seen(seen) => format!("saw {} replicas that failed", seen.len()),
+        AgentMessage::Load(samples) => format!("load of {} tasks", samples.len()),
         AgentMessage::Counted { services, .. } => format!("counted requests of {} services", services.len()),
         AgentMessage::Fetched { fetch, outcome, why } => {
             format!("fetched {fetch}: {:?}", outcome.as_ref().map_err(|_| why))
@@ -111,6 +115,7 @@ fn call_of(call: &EngineCall) -> String {
         EngineCall::Start { container } => format!("start {container}"),
         EngineCall::Stop { container, .. } => format!("stop {container}"),
         EngineCall::Remove { container, .. } => format!("remove {container}"),
+        EngineCall::RunHooks { container, .. } => format!("run hooks in {container}"),
         EngineCall::Diagnose { container, .. } => format!("diagnose {container}"),
         EngineCall::Inspect { container } => format!("inspect {}", short(container)),
         EngineCall::FindImage { images, binds } => {

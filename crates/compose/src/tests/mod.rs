@@ -1,5 +1,7 @@
+mod everyday;
 mod merging;
 mod refusals;
+mod saved;
 mod unusual;
 
 use std::time::Duration;
@@ -110,8 +112,8 @@ fn a_file_becomes_services_in_the_order_in_which_they_start() {
     assert_eq!(web.update.monitor, Duration::from_secs(20), "from x-orch");
     assert!(container.probes.readiness.is_some());
     let ports: Vec<(u16, u16)> = web.ports.iter().map(|port| (port.published, port.target)).collect();
-    assert_eq!(ports, [(8080, 80), (7000, 7000), (7001, 7001)]);
-    assert_eq!(container.ports[0].protocol, Protocol::Udp);
+    assert_eq!(ports, [(8080, 80), (53, 53), (7000, 7000), (7001, 7001)]);
+    assert_eq!(web.ports[1].protocol, Protocol::Udp);
     assert_eq!((container.configs[0].name.as_str(), container.configs[0].mode().0), ("lab_app.conf", 0o440));
     assert_eq!(container.secrets[0].name, "db-password");
     assert_eq!(container.secrets[0].target.as_deref(), Some("password"));
@@ -338,7 +340,7 @@ networks: { proxy: { external: { name: edge } } }
 #[test]
 fn a_list_loses_nothing_that_is_no_text() {
     let text = "services:\n  web:\n    image: web:1\n    command:\n      - --level: debug\n    environment:\n      - A: 1\n    \
-                extra_hosts: { db: ['192.0.2.1', ['192.0.2.2']] }\n    volumes: [{ type: volume, source: d, target: /d, volume: { subpath: x } }]\nvolumes: { d: {} }\n";
+                extra_hosts: { db: ['192.0.2.1', ['192.0.2.2']] }\n    volumes: [{ type: volume, source: d, target: /d, volume: { subpath: [x] } }]\nvolumes: { d: {} }\n";
     let paths: Vec<String> =
         stack_of(text).unwrap_err().problems.into_iter().map(|problem| problem.path).collect();
     let service = |path: &str| format!("services.web.{path}");
@@ -370,12 +372,8 @@ fn files_of_variables_see_the_project_the_service_and_those_before_them() {
     let stack = stack(&["c.yaml"], &files).unwrap();
     assert_eq!(env_of(&stack, "lab_web"), "C=3 G=b H=dot P=$2y$10 Q=r W=a\\n's X=dota Y=dota3 Z=b");
     assert_eq!(env_of(&stack, "lab_part"), "PW=theirs U=theirs");
-    assert!(
-        stack
-            .remarks
-            .iter()
-            .all(|remark| remark.path.ends_with("restart") || remark.verdict == Verdict::Honoured)
-    );
+    let ignored = stack.remarks.iter().filter(|remark| matches!(remark.verdict, Verdict::Ignored(_)));
+    assert_eq!(Vec::from_iter(ignored.map(|remark| remark.path.as_str())), ["b.env:5"]);
 }
 
 #[test]
@@ -594,8 +592,8 @@ services:
     let (web, load) = (service(&stack, "lab_web"), &service(&stack, "lab_load").template.restart);
     let container = &web.template.container;
     assert_eq!(container.command, ["serve"]);
-    assert_eq!(web.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [80, 81]);
-    assert_eq!(container.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [53, 0]);
+    assert_eq!(web.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [80, 81, 53]);
+    assert_eq!(container.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [0]);
     assert_eq!(container.healthcheck.as_ref().unwrap().test.join(" "), "CMD /bin/sh -c pg_isready -d shop");
     let devices = format!("{:?}", container.security.devices);
     assert!(container.security.devices.len() == 4 && !devices.contains("/dev/a"), "{devices}");
@@ -687,7 +685,7 @@ services:
     assert_eq!(container.env["OWN"], r#"{{ index .Values "port" }} {{ .Task.Slot }} {{"#);
     assert_eq!(container.hostname.as_deref(), Some("web-{{.Task.Slot}}"));
     let told = verdict(&stack, "services.web.hostname");
-    assert!(matches!(told, Verdict::Mapped(how) if how.contains("once it is ready")), "{told:?}");
+    assert!(matches!(told, Verdict::Mapped(how) if how.contains("others find the replica")), "{told:?}");
     let slots =
         "services: { db: { image: 'db:1', volumes: ['d:/d'] } }\nvolumes: { d: { name: 'd{{.Task.Slot}}' } }";
     assert!(stack_of(slots).unwrap_err().to_string().contains("max_replicas_per_node"));

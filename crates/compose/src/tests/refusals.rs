@@ -27,9 +27,8 @@ fn mount_option_that_would_be_dropped_is_refused() {
         ("'/raw:/raw:r0'", "", "write ro or rw"),
         ("'/raw:/raw:RO'", "", "write ro or rw"),
         ("'/raw:/raw:ro,rw'", "", "write one"),
-        ("'/raw:/raw:ro,rslave'", "", "by its own path"),
         ("'d:/d:nocopy'", "", "remove nocopy"),
-        (&bind("bind: { propagation: rslave }"), ".bind.propagation", "by its own path"),
+        (&bind("bind: { propagation: slavish }"), ".bind.propagation", "rslave"),
         (&bind("bind: { recursive: disabled }"), ".bind.recursive", "submounts"),
         (&bind("bind: { selinux: y }"), ".bind.selinux", "z, Z"),
         (&bind("tmpfs: { size: 1m }"), ".tmpfs", "type: tmpfs"),
@@ -44,10 +43,6 @@ fn mount_option_that_would_be_dropped_is_refused() {
 #[test]
 fn service_key_that_would_be_dropped_is_refused() {
     for (keys, key, advice) in [
-        ("ports: ['127.0.0.1:9000:9000']", "ports[0]", "port-forward"),
-        ("ports: [{ host_ip: '::1', published: 80, target: 80 }]", "ports[0]", "port-forward"),
-        ("post_start: [{ command: 'chown 1000 /data' }]", "post_start", "entrypoint"),
-        ("pre_stop: [{ command: flush }]", "pre_stop", "stop_signal"),
         ("volumes_from: [db]", "volumes_from", "named volumes"),
         ("runtime: runsc", "runtime", "default runtime"),
         ("userns_mode: host", "userns_mode", "engine"),
@@ -122,7 +117,7 @@ fn unlimited_processes_and_labels_of_a_secret_are_carried_out() {
 fn refusal_names_the_file_that_has_the_key() {
     let files = [
         ("base.yaml", "services: { a.b: { image: 'a:1' } }"),
-        ("prod.yaml", "services: { a.b: { ports: !override ['127.0.0.1:80:80'] } }"),
+        ("prod.yaml", "services: { a.b: { ports: !override ['80:eighty'] } }"),
     ];
     let error = stack(&["base.yaml", "prod.yaml"], &files).unwrap_err().to_string();
     assert!(error.ends_with("prod.yaml)") && !error.contains("base.yaml"), "{error}");
@@ -132,7 +127,7 @@ fn refusal_names_the_file_that_has_the_key() {
 fn mistyped_tag_is_refused() {
     for keys in ["ports: !overide ['81:81']", "ports: [!reset '80:80']"] {
         let error = with(keys, "").unwrap_err().to_string();
-        assert!(error.contains("compose.yaml") && error.contains("tag !"), "{error}");
+        assert!(error.contains("compose.yaml") && error.contains("tag (!)"), "{error}");
     }
     with("user: !!str 1000, group_add: [!!str 5]", "").unwrap();
 }

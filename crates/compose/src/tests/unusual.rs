@@ -32,7 +32,7 @@ fn a_job_without_replicas_is_refused_in_the_words_of_the_file() {
 #[test]
 fn an_empty_search_domain_and_a_hundred_and_one_ports_are_taken() {
     let stack = with("image: a:1, dns_search: '', ports: ['5000-5100:5000-5100/udp']", "").unwrap();
-    assert_eq!(stack.services[0].template.container.ports.len(), 101);
+    assert_eq!(stack.services[0].ports.len(), 101);
 }
 
 #[test]

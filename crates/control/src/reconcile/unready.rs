@@ -53,7 +53,7 @@ fn since(task: &Task) -> ClusterTime {
 /// that, as while its database restarts, fails no release that is still waiting for other replicas.
 /// Canaries are there to be judged all the time.
 pub(crate) fn has_proved_itself(service: &Service, task: &Task) -> bool {
-    let judged = task.since + service.spec.healthy_within() + service.spec.watched();
+    let judged = task.since + service.spec.healthy_within() + service.rollout_spec().watched();
     task.unfit_since > Some(judged) && service.rollout.as_ref().and_then(Rollout::holding).is_none()
 }
 

@@ -11,12 +11,12 @@ use crate::slots::{SLACK, stops_within};
 
 /// The whole time of a rollout of so many slots, from its start or its latest resumption.
 pub(super) fn whole(service: &Service, rollout: &Rollout, slots: usize) -> Duration {
-    let policy = &service.spec.update;
+    let policy = service.rollout_policy();
     if let Some(declared) = policy.deadline {
         return declared;
     }
     let stop = service.templates.values().map(|template| stops_within(template)).max().unwrap_or_default();
-    let batch = service.spec.healthy_within() + service.spec.watched() + policy.delay + stop;
+    let batch = service.spec.healthy_within() + service.rollout_spec().watched() + policy.delay + stop;
     let slots = u32::try_from(slots).unwrap_or(u32::MAX).max(1);
     // The canaries are batches of their own: their last one may be smaller than the policy allows.
     let batches =

@@ -95,7 +95,7 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
     }
     match settled {
         true => pause_between(service, rollout, standings, now),
-        false if service.spec.update.delay.is_zero() => Next::Go,
+        false if service.rollout_policy().delay.is_zero() => Next::Go,
         // With a delay the batches are strict: the next one begins when all of this one is good.
         false => Next::Wait(None),
     }
@@ -213,7 +213,7 @@ pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
     let would_stop =
         |task: &Task| task.is_active() && task.node.is_some() && (is_global || !store.is_current(task));
     let is_lost = (is_global || !store.starts_first(service))
-        && service.spec.update.failure_action != FailureAction::Continue
+        && service.rollout_policy().failure_action != FailureAction::Continue
         && !store.nodes().filter(admits).any(|node| room::is_large_enough(node, template))
         && store.replicas_of_service(service.id).any(would_stop);
     is_lost.then(|| {
@@ -237,7 +237,7 @@ fn fail(
     failure: Message,
     now: ClusterTime,
 ) -> Next {
-    match service.spec.update.failure_action {
+    match service.rollout_policy().failure_action {
         FailureAction::Continue => Next::Go,
         FailureAction::Rollback | FailureAction::Pause | FailureAction::Auto => {
             give_up(store, service, rollout, standings, failure, now)
@@ -315,7 +315,7 @@ pub(super) fn give_up(
     why: Message,
     now: ClusterTime,
 ) -> Next {
-    match service.spec.update.failure_action {
+    match service.rollout_policy().failure_action {
         FailureAction::Auto if rollout.is_unfinished() && service.is_held_by_migration() => {
             stop(rollout, why.and(message!(ReleaseMigrated)), now)
         }
@@ -473,7 +473,7 @@ pub(super) fn without_skipped(message: &Message) -> Message {
 
 /// The pause between two batches, stored when a batch has become good.
 fn pause_between(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Next {
-    let policy = &service.spec.update;
+    let policy = service.rollout_policy();
     if policy.delay.is_zero() {
         return Next::Go;
     }
@@ -492,10 +492,10 @@ fn pause_between(service: &Service, rollout: &Rollout, standings: &[Standing<'_>
 /// a long run must not begin the pause anew: the rollout's deadline has no time for that.
 fn good_since(service: &Service, task: &Task) -> Option<ClusterTime> {
     if task.observed.state != TaskState::Completed {
-        return task.healthy_since.map(|at| at + service.spec.watched());
+        return task.healthy_since.map(|at| at + service.rollout_spec().watched());
     }
     let ran = task.observed.attempts.last().map_or(Duration::ZERO, |attempt| attempt.ran);
-    let beyond = ran.saturating_sub(service.spec.watched());
+    let beyond = ran.saturating_sub(service.rollout_spec().watched());
     Some(ClusterTime(task.since.0.saturating_sub(u64::try_from(beyond.as_micros()).unwrap_or(u64::MAX))))
 }
 

@@ -328,7 +328,7 @@ fn keep_between_tries(pass: &mut Pass<'_>, service: &Service, standings: &mut [S
 /// As many failed slots as the policy allows are given up, and neither fail the rollout nor hold it.
 fn tolerate(service: &Service, standings: &mut [Standing<'_>]) {
     let slots = u32::try_from(standings.len()).unwrap_or(u32::MAX);
-    let allowed = service.spec.update.max_failures.of(slots) as usize;
+    let allowed = service.rollout_policy().max_failures.of(slots) as usize;
     if allowed == 0 || !is_under_way(service) {
         return;
     }
@@ -415,7 +415,7 @@ fn yields(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
 /// Starts replacements within the budget: unhealthy replicas first, then drained ones, then by slot.
 fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], delay: bool) {
     let counted = || standings.iter().filter(|standing| !standing.is_excluded());
-    let most = usize::try_from(service.spec.update.parallelism.max(1)).unwrap_or(usize::MAX);
+    let most = usize::try_from(service.rollout_policy().parallelism.max(1)).unwrap_or(usize::MAX);
     let mut in_flight = counted().filter(|standing| standing.is_in_flight()).count();
     // A slot that completed on the wanted template is done, not down: it would hold the others back for ever.
     let mut unhealthy =
@@ -471,7 +471,7 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
 fn has_only_failed(pass: &Pass<'_>, service: &Service, standings: &[Standing<'_>]) -> bool {
     let arrived = || standings.iter().filter(|it| it.stays.is_some_and(|task| pass.store.is_current(task)));
     service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Done)
-        && service.spec.update.failure_action != FailureAction::Continue
+        && service.rollout_policy().failure_action != FailureAction::Continue
         && arrived().any(|standing| standing.participation == Participation::GivenUp)
         && !arrived().any(|standing| standing.state.is_good())
 }

@@ -323,7 +323,8 @@ impl<'a> Standing<'a> {
             let is_late = !self.seen.leaves && self.goes.is_some_and(|old| !pass.store.is_current(old));
             let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
                 Some(rollout) => {
-                    let (since, watched) = (task.healthy_since.unwrap_or(task.since), service.spec.watched());
+                    let (since, watched) =
+                        (task.healthy_since.unwrap_or(task.since), service.rollout_spec().watched());
                     // When its release is resumed, routers get the time to see whether it is
                     // mended.
                     let since = task.faulted.as_ref().map_or(since, |_| since.max(rollout.begun()));
@@ -390,7 +391,7 @@ impl<'a> Standing<'a> {
         }
         // A time that is raised while a person decides does not make early what ended long ago.
         let released = service.release(rollout.target).filter(|_| slots::awaits_decision(rollout));
-        let monitor = service.spec.update.monitor;
+        let monitor = service.rollout_policy().monitor;
         let monitor = released.map_or(monitor, |it| monitor.min(it.spec.update.monitor));
         let early = |attempt: &&Attempt| attempt.ended_within(monitor) && !attempt.exit.is_from_outside();
         let Attempt { ran, exit, .. } = task.observed.attempts.iter().find(early)?;
@@ -463,7 +464,7 @@ impl<'a> Standing<'a> {
         // Whoever resumes a rollout has mended what they were about.
         let is_anew = service.rollout.as_ref().is_none_or(|rollout| rollout.resumed <= Some(task.created));
         if rejections >= MAX_REJECTIONS && is_anew {
-            let had_spare = service.spec.update.order == UpdateOrder::Auto && !task.devices.is_empty();
+            let had_spare = service.rollout_policy().order == UpdateOrder::Auto && !task.devices.is_empty();
             let hint = (had_spare && cause.has(ReasonCode::DeviceUnavailable))
                 .then(|| message!(StopFirstFreesDevice));
             let rejected = message!(ReplicaRejected { replica: place(), times: words::times(rejections) });
@@ -722,7 +723,7 @@ pub(super) fn may_skip_unplaced(pass: &Pass<'_>, service: &Service) -> bool {
     let placed = pass.store.replicas_of_service(service.id).filter(is_placed);
     let mut slots = placed.filter(|task| last.replace(task.slot) != Some(task.slot));
     let is_any_enough = service.spec.mode == Mode::Global || rollout.state == RolloutState::RollingBack;
-    let stopped = if is_any_enough { 0 } else { service.spec.update.parallelism.max(1) as usize };
+    let stopped = if is_any_enough { 0 } else { service.rollout_policy().parallelism.max(1) as usize };
     slots.nth(stopped).is_some()
 }
 
@@ -804,13 +805,14 @@ fn runs_to_its_end(service: &Service, tasks: &SlotTasks<'_>) -> bool {
 /// stop, and the successor needs the rest of its time to become healthy.
 fn room_awaited_until(pass: &Pass<'_>, service: &Service, new: &Task) -> Option<ClusterTime> {
     let until = new.created + service.spec.healthy_within() / 2;
-    let may_wait = service.spec.update.order == UpdateOrder::Auto && fits_nowhere(new) && until > pass.now;
+    let may_wait =
+        service.rollout_policy().order == UpdateOrder::Auto && fits_nowhere(new) && until > pass.now;
     (may_wait && room::is_being_made(pass, service)).then_some(until)
 }
 
 fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
     // What is only better off elsewhere stays until it is there.
-    service.spec.update.order == UpdateOrder::Auto
+    service.rollout_policy().order == UpdateOrder::Auto
         && !old.moves
         && (new.template != old.template || !reconnect::is_broken(pass.store, service, old))
         && match fits_nowhere(new) {
@@ -828,7 +830,7 @@ fn is_proven(rollout: &Rollout, task: &Task) -> bool {
 }
 
 fn continues(service: &Service) -> bool {
-    service.spec.update.failure_action == FailureAction::Continue
+    service.rollout_policy().failure_action == FailureAction::Continue
 }
 
 /// The healthiest of several, the oldest of equals, and the others.

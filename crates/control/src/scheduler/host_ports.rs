@@ -5,10 +5,7 @@
 use model::{
     message,
     node::Node,
-    service::{
-        Rollout, Service, ServiceSpec,
-        container::{PortSpec, Protocol},
-    },
+    service::{Rollout, Service, ServiceSpec, container::PortSpec},
     stack::NAMESPACE,
     status::Message,
     traffic::route::changed_target,
@@ -41,7 +38,7 @@ pub fn ports_meeting_on(store: &Store, changed: &Node) -> Vec<Problem> {
     let clash = |(kind, name, spec): Declared<'_>, port: &PortSpec| {
         // A service has its own ports or those of its way back, never both.
         let mut others = all().filter(|other| kind == "cron" || other.name != name || *other == spec);
-        let other = others.find(|other| other.ports.iter().any(|it| is_same(port, it.published)))?;
+        let other = others.find(|other| other.ports.iter().any(|it| port.binding() == it.binding()))?;
         let message = message!(HostPortMeetsIngress { kind, name, service: other.name });
         Some(Problem { path: format!("port {}", port.published), message })
     };
@@ -69,7 +66,7 @@ pub fn clashes(
         old.map_or((&[][..], &[][..]), |old| (&old.spec.ports[..], &old.spec.template.container.ports[..]));
     let mut problems = Vec::new();
     for (position, port) in new.template.container.ports.iter().enumerate() {
-        let answers = |spec: &&ServiceSpec| spec.ports.iter().any(|other| is_same(port, other.published));
+        let answers = |spec: &&ServiceSpec| spec.ports.iter().any(|other| port.binding() == other.binding());
         if !had_on_nodes.contains(port)
             && runs_where_ports_answer(store, new)
             && let Some(other) = others().chain([new]).find(answers)
@@ -82,9 +79,9 @@ pub fn clashes(
     for (position, port) in new.ports.iter().enumerate() {
         let has_it = |spec: &ServiceSpec| {
             let mut ports = spec.template.container.ports.iter();
-            ports.any(|other| is_same(other, port.published)) && runs_where_ports_answer(store, spec)
+            ports.any(|other| other.binding() == port.binding()) && runs_where_ports_answer(store, spec)
         };
-        if !had.iter().any(|had| had.published == port.published)
+        if !had.iter().any(|had| had.binding() == port.binding())
             && let Some((kind, name, _)) = with_crons(store, others()).find(|(.., spec)| has_it(spec))
         {
             let message = message!(PortUsedOnHost { port: port.published, kind, name });
@@ -140,8 +137,8 @@ fn conflicts(store: &Store, one: &ServiceSpec, other: &ServiceSpec, of_all_nodes
     let mut numbers = Vec::new();
     for (one, other) in [(one, other), (other, one)] {
         for port in &one.template.container.ports {
-            let is_it = |it: &PortSpec| (it.published, it.protocol) == (port.published, port.protocol);
-            let is_answered = other.ports.iter().any(|it| is_same(port, it.published));
+            let is_it = |it: &PortSpec| it.binding() == port.binding();
+            let is_answered = other.ports.iter().any(|it| port.binding() == it.binding());
             if (is_answered && runs_where_ports_answer(store, one))
                 || (other.template.container.ports.iter().any(is_it) && share_a_node(store, one, other))
             {
@@ -166,9 +163,12 @@ pub fn port_closed_by_return(store: &Store, service: &Service, earlier: &Service
 /// their release waits the number would be closed, or taken twice.
 fn changes_mode_while_held(store: &Store, old: &Service, new: &ServiceSpec) -> Option<Problem> {
     let moved = |(from, to): (&ServiceSpec, &ServiceSpec)| {
-        let is_taken = |port: &u16| to.template.container.ports.iter().any(|other| is_same(other, *port));
-        let is_kept = |port: &u16| to.ports.iter().any(|other| other.published == *port);
-        from.ports.iter().map(|port| port.published).find(|port| is_taken(port) && !is_kept(port))
+        let is_taken = |binding| to.template.container.ports.iter().any(|other| other.binding() == binding);
+        let is_kept = |binding| to.ports.iter().any(|other| other.binding() == binding);
+        from.ports
+            .iter()
+            .find(|port| is_taken(port.binding()) && !is_kept(port.binding()))
+            .map(|port| port.published)
     };
     let port = [(&*old.spec, new), (new, &*old.spec)].into_iter().find_map(moved)?;
     let mut nodes = store
@@ -186,10 +186,6 @@ fn changes_mode_while_held(store: &Store, old: &Service, new: &ServiceSpec) -> O
     };
     let message = message!(PortModeChangeHeld { port, waits_for });
     Some(Problem { path: "ports".to_owned(), message })
-}
-
-fn is_same(on_node: &PortSpec, published: u16) -> bool {
-    on_node.published == published && on_node.protocol == Protocol::Tcp
 }
 
 /// Whether one of the nodes that answer on published ports could run it.

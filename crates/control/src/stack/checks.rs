@@ -144,7 +144,15 @@ fn data_of(store: &Store, service: &Service) -> Vec<Mount> {
     };
     let anonymous = last.storage().volumes_of(container).filter(|_| is_protected).map(|(target, _)| {
         let (source, target) = (MountSource::Anonymous, target.clone());
-        Mount { source, target, read_only: false, cache: false, shared: false }
+        Mount {
+            source,
+            target,
+            read_only: false,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        }
     });
     container.mounts.iter().filter(is_data).cloned().chain(anonymous).collect()
 }

@@ -5,6 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use model::service::Mode;
+use model::stack::registry_auth_secret;
 use model::{
     access::{Scope, identity::Identity},
     legacy::unnamed_volume,
@@ -87,8 +89,11 @@ struct Reviser<'a> {
 impl Reviser<'_> {
     fn service(&self, declared: &ServiceSpec) -> StackService {
         let (name, mut spec) = (&declared.name, declared.clone());
-        let (file_image, is_counted) =
-            (declared.template.container.image.clone(), self.files.counted.contains(name));
+        let (file_image, is_counted) = (
+            declared.template.container.image.clone(),
+            self.files.counted.contains(name)
+                && (declared.autoscale.is_none() || declared.mode == Mode::Replicated(0)),
+        );
         let live = live::service(self.store, self.name, name);
         let before = self.stack.and_then(|stack| stack.current().revision.service(name));
         self.share_with_spared(&mut spec);
@@ -100,7 +105,8 @@ impl Reviser<'_> {
             return StackService { spec: Arc::new(spec), pin, file_image, is_counted };
         };
         // A count that the files named before, and nobody has changed, goes with its line.
-        if !is_counted && !before.is_some_and(|it| it.is_counted && it.spec.mode == live.spec.mode) {
+        let had_line = before.is_some_and(|it| it.is_counted && it.spec.mode == live.spec.mode);
+        if !is_counted && (!had_line || (spec.autoscale.is_some() && live.spec.mode != Mode::Replicated(0))) {
             keep_count(&mut spec, live);
         }
         self.take_over(&mut spec, &live.spec);
@@ -186,6 +192,13 @@ impl Reviser<'_> {
             }
         }
         spec.template.force = live.template.force;
+        // As in Swarm, a deployment without --with-registry-auth keeps the logins.
+        if spec.pull_secret.is_none() && live.pull_secret == Some(registry_auth_secret(self.name)) {
+            spec.pull_secret.clone_from(&live.pull_secret);
+        }
+        // Whether the client has such a directory by now is no change of the service.
+        let is_mounted = |path: &&String| spec.template.container.binds().any(|own| own == *path);
+        spec.new_directories.extend(Vec::from_iter(live.new_directories.iter().filter(is_mounted).cloned()));
         // Files without labels do not take a service from its team.
         for team in self.store.teams() {
             if let Scope::Label(label) = team

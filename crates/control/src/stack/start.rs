@@ -162,7 +162,7 @@ fn competes(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         || excludes(others, own)
         || one.ports.iter().any(|port| other.ports.iter().any(|other| port.clashes(other)))
         || own.ports.iter().any(|port| {
-            port.published != 0 && others.ports.iter().any(|other| other.published == port.published)
+            port.published != 0 && others.ports.iter().any(|other| other.binding() == port.binding())
         })
 }
 

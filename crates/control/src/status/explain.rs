@@ -460,6 +460,7 @@ fn explain_service(store: &Store, service: &Service) -> Vec<Message> {
     lines.extend(restarted(store, service));
     lines.extend(lost_data(store, service));
     lines.extend(traffic(store, service));
+    lines.extend(crate::autoscale::explain(store, service));
     let newest = store.tasks_of_service(service.id).filter(|task| {
         // It would be read as the end of the newest release's migration.
         let is_earlier_hook = task.slot == Slot::HOOK

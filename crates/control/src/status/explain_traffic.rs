@@ -18,12 +18,23 @@ use crate::{
     words::{slot_name, subject},
 };
 
+fn continues(port: &IngressPort, next: &IngressPort) -> bool {
+    port.protocol == next.protocol && port.published.checked_add(1) == Some(next.published)
+}
+
+/// `80`, `514/udp` or `5000-5099`.
+fn numbers(range: &[IngressPort]) -> String {
+    let (first, last) = (&range[0], &range[range.len() - 1]);
+    let end = if range.len() > 1 { format!("-{}", last.published) } else { String::new() };
+    format!("{}{end}{}", first.published, if first.protocol.is_tcp() { "" } else { "/udp" })
+}
+
 /// How a service is reached, and what stands in the way.
 pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<Message> {
     let Some(route) = routes::service_route(store, service) else { return Vec::new() };
     let mut lines = Vec::new();
     let tasks = || store.replicas_of_service(service.id).filter(|task| task.is_active());
-    let ports: Vec<String> = route.ports.iter().map(|port| port.published.to_string()).collect();
+    let ports: Vec<String> = route.ports.chunk_by(continues).map(numbers).collect();
     let names: Vec<&str> =
         routes::networks_of(store, service).map(|network| network.spec.name.as_str()).collect();
     let places = match (ports.is_empty(), names.is_empty()) {
@@ -36,6 +47,7 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<Message> {
     };
     let ready = route.endpoints.iter().filter(|endpoint| !endpoint.is_unheard).count();
     lines.push(message!(TrafficSummary { ready, tasks: tasks().count(), places }));
+    lines.extend(service.maintenance.then(|| message!(InMaintenance { service: service.spec.name })));
     let nodes = tasks().filter_map(|task| store.node(task.node?));
     let mut workstations = nodes.filter(|node| node.spec.class == model::node::NodeClass::Workstation);
     if let Some(node) = workstations.next().filter(|_| !ports.is_empty()) {

@@ -648,6 +648,13 @@ fn services(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
     let verbs = [
         ("deploy", "deployService", "Deploy another image", deploy, image),
         ("scale", "scaleService", "Change the number of replicas", scale, json!({ "replicas": 3 })),
+        (
+            "maintenance",
+            "setMaintenance",
+            "Show the maintenance page, or end that",
+            object(&["enabled"], json!({ "enabled": { "type": "boolean" } })),
+            json!({ "enabled": false }),
+        ),
         ("rollback", "rollBackService", "Return to an earlier release", back, json!({})),
         ("restart", "restartService", "Replace all replicas, as by an update", nothing.clone(), json!({})),
         ("promote", "promoteRelease", "Let the others follow the canaries", nothing.clone(), json!({})),
@@ -680,7 +687,7 @@ fn services(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
         let view = schemas.shown::<ServiceView>();
         let post = Call::new("services", id, summary)
             .headers(&["If-Match", "Idempotency-Key"])
-            .body(body, example, matches!(verb, "deploy" | "scale"))
+            .body(body, example, matches!(verb, "deploy" | "scale" | "maintenance"))
             .answer("202", "It is under way.", Some(view))
             .tagged();
         let parameters = paths["/v1/services/{name}"]["parameters"].clone();

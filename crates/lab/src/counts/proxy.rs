@@ -147,7 +147,13 @@ fn config(published: u16, target: u16, port: HttpPort) -> MeshConfig {
         service: ServiceId(1),
         name: "ispyb".to_owned(),
         addresses: Vec::new(),
-        ports: vec![IngressPort { published, target, http: Some(port), proxy_protocol: false }],
+        ports: vec![IngressPort {
+            published,
+            target,
+            http: Some(port),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }],
         endpoints: vec![Endpoint {
             attempt: 1,
             is_unheard: false,
@@ -157,6 +163,7 @@ fn config(published: u16, target: u16, port: HttpPort) -> MeshConfig {
             addresses: Vec::new(),
             targets: Vec::new(),
             hostname: String::new(),
+            ..Endpoint::default()
         }],
         ..ServiceRoute::default()
     };

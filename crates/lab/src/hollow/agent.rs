@@ -171,6 +171,7 @@ impl Agent {
                 | Action::OpenExec { .. }
                 | Action::SearchLogs { .. }
                 | Action::OpenStats { .. }
+                | Action::MeasureLoad { .. }
                 | Action::Authority { .. }
                 | Action::Leases(_)
                 | Action::Mesh(_)

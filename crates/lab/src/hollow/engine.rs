@@ -68,7 +68,7 @@ impl Engine {
                 Some(_) => Ok(OpOutcome::Done),
                 None => Err(missing(&container)),
             },
-            EngineCall::Diagnose { .. } => Ok(OpOutcome::Done),
+            EngineCall::Diagnose { .. } | EngineCall::RunHooks { .. } => Ok(OpOutcome::Done),
             EngineCall::Inspect { container } => self.view(&container, now),
             // As an image that no registry knows and every node has.
             EngineCall::ResolveImage { .. } => Ok(OpOutcome::Resolved(ImagePin::LocalId(image_id()))),

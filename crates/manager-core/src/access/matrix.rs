@@ -146,7 +146,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    CreateService Preview UpdateService ScaleServices RollbackService ReturnTo Deploy SteerRollout
+    CreateService Preview UpdateService ScaleServices SetMaintenance RollbackService ReturnTo Deploy SteerRollout
     Stack GetStacks RemoveService UpdateNode RemoveNode CreateToken RevokeToken SetSettings TransferLeader RemoveMember
     ReplaceMember UpdateMember Put Delete SuspendCron RunCron Rebalance Join RenewCertificate UpdateUser
     CertifyUser ListServices GetService ListTasks List GetNetwork GetEndpoints ListNodes GetNode
@@ -241,6 +241,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         }
         Kind::Deploy => ("AOTD", deploy("ispyb")),
         Kind::SteerRollout => ("AOT", steer(RolloutStep::Resume)),
+        Kind::SetMaintenance => ("AOT", Request::SetMaintenance { service: ispyb(), enabled: false }),
         Kind::RemoveService => ("AOT", Request::RemoveService(nothing())),
         Kind::Stack => {
             let request = StackRequest { name: nothing(), action: StackAction::Remove, dry_run: false };
@@ -457,7 +458,13 @@ fn mounting(secret: &str) -> ServiceSpec {
 
 fn presenting(secret: &str) -> ServiceSpec {
     let http = HttpPort { tls: Some(PortTls::of_secret(secret)), ..HttpPort::default() };
-    let port = IngressPort { published: 8443, target: 80, http: Some(http), proxy_protocol: false };
+    let port = IngressPort {
+        published: 8443,
+        target: 80,
+        http: Some(http),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    };
     ServiceSpec { ports: vec![port], ..service("ispyb", "mx") }
 }
 
@@ -481,7 +488,15 @@ fn nameless_network(app: &str) -> NetworkSpec {
 fn with_volume(name: &str) -> ServiceSpec {
     let mut spec = service("ispyb", "mx");
     let source = MountSource::Volume(name.into());
-    let mount = Mount { source, target: "/data".into(), read_only: true, cache: false, shared: false };
+    let mount = Mount {
+        source,
+        target: "/data".into(),
+        read_only: true,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    };
     spec.template.container.mounts = vec![mount];
     spec
 }
@@ -500,7 +515,13 @@ fn at_path(path: &str) -> ServiceSpec {
 /// Port [`PORT`] with the requests below a path.
 pub fn port(path: &str) -> IngressPort {
     let http = HttpPort { path: path.into(), ..HttpPort::default() };
-    IngressPort { published: PORT, target: 80, http: Some(http), proxy_protocol: false }
+    IngressPort {
+        published: PORT,
+        target: 80,
+        http: Some(http),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }
 }
 
 /// On a generation that is long gone.

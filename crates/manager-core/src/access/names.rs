@@ -52,7 +52,7 @@ impl Name<'_> {
     fn is_same(&self, other: &Name<'_>) -> bool {
         let (Name::Port(one), Name::Port(two)) = (self, other) else { return self == other };
         let (Some(a), Some(b)) = (&one.http, &two.http) else {
-            return (one.published, &one.http) == (two.published, &two.http);
+            return (one.binding(), &one.http) == (two.binding(), &two.http);
         };
         (one.published, &a.hosts, &a.path, &a.tls) == (two.published, &b.hosts, &b.path, &b.tls)
     }
@@ -73,6 +73,10 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         movable: _,
         lost_after: _,
         external_volumes: _,
+        maintenance_page: _,
+        new_directories: _,
+        autoscale: _,
+        pull_secret,
         // Whether another service is well is no secret, and nothing else is asked of it.
         needs: _,
         restart_with: _,
@@ -91,6 +95,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         hostname.flat_map(|name| container.networks.iter().map(move |network| Name::Host { network, name }));
     let certificates = ports.iter().filter_map(IngressPort::certificate).map(Name::Certificate);
     let mut all = in_container(container);
+    all.extend(pull_secret.iter().map(|name| Name::File(ItemKind::Secret, name)));
     all.extend(own.chain(others).chain(hosts).chain(certificates).chain(ports.iter().map(Name::Port)));
     all.extend(failover.iter().filter(|it| !it.peer.is_empty()).map(|it| Name::Peer(&it.peer)));
     all
@@ -135,6 +140,8 @@ fn in_container(container: &ContainerSpec) -> Vec<Name<'_>> {
         probes: _,
         on_standby: _,
         on_resume: _,
+        post_start: _,
+        pre_stop: _,
         stop_signal: _,
         stop_grace: _,
         drain: _,

@@ -119,6 +119,7 @@ impl<'a> Need<'a> {
                 step: RolloutStep::Pause | RolloutStep::Resume | RolloutStep::Promote | RolloutStep::Settle,
                 ..
             } => service(Verb::Deploy, of),
+            Request::SetMaintenance { service: of, .. } => service(Verb::Deploy, of),
             Request::RemoveService(of) => service(Verb::Remove, of),
             Request::UpdateNode { node, change } => Self::Node { node, change },
             Request::RemoveNode { .. } => Self::Admin(Verb::Nodes),

@@ -84,6 +84,7 @@ update ispyb app=shop           yy----y----!
 update shop                     yy----y----!
 scale ispyb                     yy-yy-y----!
 scale ispyb shop                yy----y----!
+maintenance ispyb               yy-yy-y----!
 rollback ispyb                  yy-yy-y----!
 return ispyb 1                  yy-yy-y----!
 return ispyb 1 despite freeze   yy----y----!
@@ -439,7 +440,13 @@ fn mount(secret: &str) -> Request {
 fn present(secret: &str) -> Request {
     let mut spec = (*service("ispyb", "mx")).clone();
     let http = HttpPort { tls: Some(PortTls::of_secret(secret)), ..HttpPort::default() };
-    spec.ports = vec![IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false }];
+    spec.ports = vec![IngressPort {
+        published: 443,
+        target: 80,
+        http: Some(http),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }];
     Request::UpdateService {
         service: "ispyb".into(),
         expected: Generation(1),
@@ -513,6 +520,7 @@ fn rows() -> Vec<(&'static str, Request)> {
         ("update shop", update("shop", "shop")),
         ("scale ispyb", scale(&["ispyb"])),
         ("scale ispyb shop", scale(&["ispyb", "shop"])),
+        ("maintenance ispyb", Request::SetMaintenance { service: "ispyb".into(), enabled: true }),
         ("rollback ispyb", Request::RollbackService("ispyb".into())),
         ("return ispyb 1", back(Box::default())),
         ("return ispyb 1 despite freeze", back(despite())),

@@ -302,6 +302,11 @@ impl Agents {
                 || service.rollout.as_ref().is_some_and(is_paused)
         };
         let restored = store.cluster().and_then(|cluster| cluster.restored);
+        let registry = if pin.is_some() {
+            store.default_registry()
+        } else {
+            store.default_registry_for(&container.image)
+        };
         Some(Assignment {
             task: task.id,
             service: service.id,
@@ -321,7 +326,7 @@ impl Agents {
             pin,
             previous_image,
             ids: Vec::new(),
-            registry: store.default_registry(),
+            registry,
             devices: task.devices.clone(),
             data: control::slot_data(store, service, task),
             node,

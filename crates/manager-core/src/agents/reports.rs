@@ -85,6 +85,7 @@ impl Agents {
             }
             AgentMessage::Seen(_)
             | AgentMessage::Counted { .. }
+            | AgentMessage::Load(_)
             | AgentMessage::Routed(_)
             | AgentMessage::ImageResolved { .. }
             | AgentMessage::PullWish { .. }

@@ -196,6 +196,17 @@ fn carry_out(
     }
 }
 
+/// Checks a change that the leader makes by itself as it would check a client's, and returns the purpose to propose it for.
+pub(super) fn admit_own(
+    parts: &Parts<'_>,
+    identity: &Identity,
+    command: &Command,
+) -> Result<Purpose, ApiError> {
+    need_not_wait(parts.raft.store(), parts.effects, &Work::Propose(command.clone()))?;
+    admits(parts.raft, parts.effects, parts.images, identity, command)?;
+    Ok(purpose_of(parts.raft.store(), None, command))
+}
+
 /// Proposes the records that go before a command in the log, and returns the purpose to propose it for.
 pub(super) fn announce(parts: &mut Parts<'_>, handle: Option<u64>, command: &Command) -> Purpose {
     note_owners(parts.raft.store(), parts.effects, command);
@@ -347,6 +358,9 @@ fn admit(
             Command::UpdateService { id, expected, spec, note }
         }
         Request::ScaleServices(scales) => scale(parts.raft.store(), &scales)?,
+        Request::SetMaintenance { service, enabled } => {
+            Command::SetMaintenance { id: parts.raft.store().resolve_service(&service)?.id, enabled }
+        }
         Request::RollbackService(service) => {
             return_to(parts.raft.store(), &service, None, ReleaseNote::default())?
         }

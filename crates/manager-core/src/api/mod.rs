@@ -1,6 +1,7 @@
 //! Clients' requests: checks them, turns changes into commands, and answers reads and watches. This
 //! is the top layer, and may call all other parts.
 
+mod autoscaler;
 pub(crate) mod backup;
 pub(crate) mod changes;
 mod crons;
@@ -21,6 +22,8 @@ mod teams;
 mod watch;
 
 use model::time::Instant;
+use model::{id::NodeId, service::autoscale::LoadSample};
+use store::Store;
 
 use crate::{
     agents::Agents,
@@ -43,6 +46,7 @@ pub(crate) struct Api {
     held: OpenStreams,
     backups: Backups,
     stacks: Stacks,
+    autoscaler: autoscaler::Autoscaler,
 }
 
 /// The parts that a request may need.
@@ -68,6 +72,16 @@ impl Api {
     /// Whether this manager writes backups by a schedule.
     pub(crate) fn has_backup_schedule(&self) -> bool {
         self.backups.is_scheduled
+    }
+
+    /// Scales the services whose load asks for it.
+    pub(crate) fn autoscale(&mut self, parts: &mut Parts<'_>) {
+        self.autoscaler.run(parts);
+    }
+
+    /// A node has measured the load of replicas.
+    pub(crate) fn on_load(&mut self, store: &Store, node: NodeId, samples: &[LoadSample]) {
+        self.autoscaler.on_load(store, node, samples);
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {

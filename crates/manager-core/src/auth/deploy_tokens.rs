@@ -71,6 +71,7 @@ fn need(request: &Request) -> Need<'_> {
         Request::Preview(_) => Need::Never("preview changes of services"),
         Request::UpdateService { .. } => Need::Never("change anything but the image of a service"),
         Request::ScaleServices(_) => Need::Never("scale services"),
+        Request::SetMaintenance { .. } => Need::Never("start or end maintenance"),
         Request::RemoveService(_) => Need::Never("remove services"),
         Request::UpdateNode { .. } | Request::RemoveNode { .. } => Need::Never("change nodes"),
         Request::CreateToken { .. } | Request::RevokeToken(_) => Need::Never("make or revoke join tokens"),

@@ -129,7 +129,7 @@ impl Images {
         };
         let container = container(store, fetch)?;
         let (image, pull) = (container.image.clone(), container.pull);
-        let registry = store.default_registry();
+        let registry = store.default_registry_for(&image);
         let ids = self.ids_of_pin(store, (fetch.service, fetch.template), fetch.node);
         let binds = fetch.binds(store).into_iter().map(str::to_owned).collect();
         Some(FetchWish { fetch: name, service: fetch.service, image, pull, pin, ids, registry, binds })

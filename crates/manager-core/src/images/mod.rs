@@ -1,6 +1,7 @@
 //! Images: what a tag means, whether it is signed, and which node may pull it from where.
 
 mod fetches;
+mod logins;
 pub(crate) mod pins;
 mod pulls;
 mod registries;

@@ -32,7 +32,7 @@ use crate::{
     Action,
     agents::{Agents, dispatch::PinState},
     effects::{Effects, proposals::Purpose},
-    images::Images,
+    images::{Images, logins::own_login},
     pki::Pki,
     raft::Raft,
 };
@@ -289,11 +289,15 @@ impl Images {
         image: &str,
         connection: u64,
     ) -> bool {
-        if tells_registry(image) && self.resolve_at_registry(raft, effects, pki, image) {
+        let login =
+            raft.store().service(key.0).and_then(|service| own_login(raft, pki, &service.spec, image));
+        if login.is_none() && tells_registry(image) && self.resolve_at_registry(raft, effects, pki, image) {
             return false;
         }
-        let (registry, current) = (raft.store().default_registry(), last_digest(raft.store(), key).is_some());
-        let message = ManagerMessage::ResolveImage { image: image.to_owned(), registry, current };
+        let (registry, current) =
+            (raft.store().default_registry_for(image), last_digest(raft.store(), key).is_some());
+
+        let message = ManagerMessage::ResolveImage { image: image.to_owned(), registry, current, login };
         effects.act(Action::SendAgent { connection, message });
         true
     }
@@ -348,7 +352,7 @@ impl Images {
         if same.is_empty() {
             return;
         }
-        match outcome.and_then(|pin| sound(image, pin, &store.default_registry())) {
+        match outcome.and_then(|pin| sound(image, pin, &store.default_registry_for(image))) {
             Ok(pin) => {
                 for (service, template) in same {
                     let key = (service, template);

@@ -22,6 +22,7 @@ use model::{
 use seal::SealError;
 use store::Store;
 
+use super::logins::own_login;
 use crate::{Action, agents::Agents, effects::Effects, images::Images, pki::Pki, raft::Raft};
 
 /// After so long a pull counts no more, whatever became of it: an engine's own limit.
@@ -292,6 +293,12 @@ impl Images {
                     .and_then(|it| store.default_registry().complete(it))
                     .is_some_and(|it| is_of_it(&it))
         });
+        let service = self.release_of(store, node, pull).filter(|_| is_allowed);
+        if let Some(login) =
+            service.and_then(|(service, _)| own_login(raft, pki, &service.spec, &wished.in_full()))
+        {
+            return Ok(Some(login));
+        }
         let registry = store.registry_of(&wished.in_full()).filter(|_| is_allowed);
         registry.map_or(Ok(None), |registry| pki.registry_login(raft, &registry.spec))
     }

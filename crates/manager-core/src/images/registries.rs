@@ -201,7 +201,7 @@ impl Images {
         }
         match (topic, node) {
             (Some(topic), _) => self.ask_registry(raft, effects, pki, topic, Waiter::Change(Box::new(ask))),
-            (None, Some((connection, image))) => self.ask_node(raft, effects, connection, image, ask),
+            (None, Some((connection, image))) => self.ask_node(raft, effects, pki, connection, image, ask),
             (None, None) => return Some(ask),
         }
         None
@@ -219,8 +219,12 @@ impl Images {
         let brings = |spec: &ServiceSpec, old: Option<&ServiceSpec>| {
             let image = &spec.template.container.image;
             let known = old.is_some_and(|old| old.template.container.has_image(image));
-            // A name without a registry is the nodes' first, whatever the default registry has.
-            let asked = !known && tells_registry(image) && spec.template.container.pull != PullPolicy::Never;
+            // A name without a registry is the nodes' first, whatever the default registry has. With a pull secret, the
+            // cluster's login may not see the image.
+            let asked = !known
+                && spec.pull_secret.is_none()
+                && tells_registry(image)
+                && spec.template.container.pull != PullPolicy::Never;
             asked.then(|| image.clone())
         };
         let stored = |reference: &str| raft.store().resolve_service(reference).ok();
@@ -233,9 +237,13 @@ impl Images {
                 brings(spec, stored(service).map(|service| &*service.spec))
             }
             Request::Deploy { service, image, .. } => {
-                let container = &stored(service)?.spec.template.container;
+                let spec = &stored(service)?.spec;
+                let container = &spec.template.container;
                 let same = container.has_image(image) && names_contents(image);
-                let asked = !same && tells_registry(image) && container.pull != PullPolicy::Never;
+                let asked = !same
+                    && spec.pull_secret.is_none()
+                    && tells_registry(image)
+                    && container.pull != PullPolicy::Never;
                 asked.then(|| image.clone())
             }
             _ => None,
@@ -478,7 +486,7 @@ fn registry_patience(raft: &Raft, signatures: bool) -> Duration {
 
 /// An image's name with its registry; `None`: only nodes can have it.
 fn completed_name(store: &Store, image: &str) -> Option<String> {
-    store.default_registry().complete(image).map(Cow::into_owned)
+    store.default_registry_for(image).complete(image).map(Cow::into_owned)
 }
 
 /// An image's name with its contents in place of its tag.

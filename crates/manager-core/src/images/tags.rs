@@ -16,6 +16,7 @@ use model::{
 };
 use store::Store;
 
+use super::logins::login_of_request;
 use crate::{
     Action,
     agents::Agents,
@@ -92,6 +93,7 @@ impl Images {
         &mut self,
         raft: &Raft,
         effects: &mut Effects,
+        pki: &Pki,
         connection: u64,
         image: String,
         ask: Ask,
@@ -99,7 +101,8 @@ impl Images {
         let job = effects.next_id();
         // The node asks a registry in turn; less than any client waits.
         let until = raft.now().mono + raft.config().knobs.pin_patience * 2;
-        let registry = raft.store().default_registry();
+        let registry = raft.store().default_registry_for(&image);
+        let login = login_of_request(raft, pki, &ask.request, &image);
         // An image that was only built or loaded on the nodes needs no answer of a registry.
         let current = deployed_again(raft.store(), &ask.request).is_some_and(|(service, _)| {
             !matches!(service.pins.get(&service.template), Some(ImagePin::LocalId(_)))
@@ -114,7 +117,7 @@ impl Images {
             until,
         };
         lead.registries.open.insert(job, open);
-        let message = ManagerMessage::ResolveImage { image, registry, current };
+        let message = ManagerMessage::ResolveImage { image, registry, current, login };
         effects.act(Action::SendAgent { connection, message });
     }
 
@@ -147,7 +150,7 @@ impl Images {
     ) {
         let store = raft.store();
         let now = raft.now().mono;
-        let default = store.default_registry();
+
         let Some(lead) = &mut self.lead else { return };
         let Some(Open { image: Some(image), waiter: Waiter::Change(ask), .. }) =
             lead.registries.open.remove(&job)
@@ -157,7 +160,7 @@ impl Images {
         if !effects.is_open(ask.handle) {
             return;
         }
-        match outcome.and_then(|pin| sound(&image, pin, &default)) {
+        match outcome.and_then(|pin| sound(&image, pin, &store.default_registry_for(&image))) {
             Ok(pin) => {
                 if let Request::Deploy { service, .. } = &ask.request
                     && let Ok(service) = store.resolve_service(service)

@@ -187,6 +187,7 @@ impl Manager {
         match message {
             AgentMessage::Seen(seen) => self.routing.on_seen(&self.raft, &mut self.effects, node, seen),
             AgentMessage::Counted { span, services } => self.routing.on_counted(&self.raft, span, services),
+            AgentMessage::Load(samples) => self.api.on_load(self.raft.store(), node, &samples),
             AgentMessage::Routed(version) => self.routing.on_routed(connection, version),
             AgentMessage::ImageResolved { image, outcome } => self.images.on_image_resolved(
                 &self.raft,

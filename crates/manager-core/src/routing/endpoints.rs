@@ -35,8 +35,13 @@ impl Routing {
     fn never_answered(&self, raft: &Raft, service: &Service, at_least: u64) -> Option<Message> {
         let failed: u64 =
             raft.store().replicas_of_service(service.id).map(|task| self.all_failed(raft, task)).sum();
-        let targets: BTreeSet<String> =
-            service.spec.ports.iter().map(|port| port.target.to_string()).collect();
+        let targets: BTreeSet<String> = service
+            .spec
+            .ports
+            .iter()
+            .filter(|port| port.protocol.is_tcp())
+            .map(|port| port.target.to_string())
+            .collect();
         let targets: Vec<String> = targets.into_iter().collect();
         (failed >= at_least && !targets.is_empty())
             .then(|| message!(NoRequestAnswered { failed, ports: targets.join(", ") }))

@@ -40,8 +40,10 @@ const ROUTE: usize = 256;
 const ENDPOINT: usize = 128;
 /// What an alias takes at most, without its text.
 const ALIAS: usize = 24;
-/// What a published port takes at most, without its texts.
-const PORT: usize = 256;
+/// What a published port takes at most, what HTTP adds without its texts, and an allowed network.
+const PORT: usize = 64;
+const HTTP: usize = 256;
+const ALLOWED: usize = 24;
 
 /// Ingress nodes that a node which can be dialled is told of although nothing of theirs is wanted yet: connections in advance,
 /// and few enough that a large cluster is no full mesh.
@@ -110,8 +112,7 @@ impl Sent {
             Some(route) => self.services.insert(id, Arc::clone(route)),
             None => self.services.remove(&id),
         };
-        let old = known.as_ref().map_or(&[][..], |known| &known.endpoints[..]);
-        let new = route.map_or(&[][..], |route| &route.endpoints[..]);
+        let (old, new) = (known.as_deref(), route.map(Arc::as_ref));
         let mut may_differ = was_empty != self.services.is_empty();
         for node in only_in(new, old) {
             let count = self.endpoints.entry(node).or_default();
@@ -345,7 +346,11 @@ impl Routes {
             match route {
                 Some(route) if known.is_none_or(|known| !Arc::ptr_eq(known, route)) => {
                     peers_may_differ |= sent.set_route(id, Some(route));
-                    upsert.push((**route).clone());
+                    upsert.push(if store.has_outdated_agent(node) {
+                        route.for_outdated_agent()
+                    } else {
+                        (**route).clone()
+                    });
                 }
                 None if known.is_some() => {
                     peers_may_differ |= sent.set_route(id, None);
@@ -415,13 +420,16 @@ impl Routes {
     }
 }
 
-/// The node of each endpoint in `one` that is not in `other`. Endpoints are sorted by task.
-fn only_in(one: &[Endpoint], other: &[Endpoint]) -> impl Iterator<Item = NodeId> {
-    one.iter().filter_map(move |endpoint| {
-        let found = other.binary_search_by_key(&endpoint.task, |it| it.task);
-        let is_in_both = found.is_ok_and(|index| other[index].node == endpoint.node);
-        (!is_in_both).then_some(endpoint.node)
-    })
+/// The node of each replica in `one` that is not in `other`. Replicas are sorted by task.
+fn only_in(one: Option<&ServiceRoute>, other: Option<&ServiceRoute>) -> impl Iterator<Item = NodeId> {
+    let has = |all: &[Endpoint], endpoint: &Endpoint| {
+        let found = all.binary_search_by_key(&endpoint.task, |it| it.task);
+        found.is_ok_and(|index| all[index].node == endpoint.node)
+    };
+    let is_in_both = move |endpoint: &Endpoint| {
+        other.is_some_and(|other| has(&other.endpoints, endpoint) || has(&other.unready, endpoint))
+    };
+    one.into_iter().flat_map(ServiceRoute::replicas).filter(move |it| !is_in_both(it)).map(|it| it.node)
 }
 
 /// Whether a node may reach a service: by a port that it answers on, from a task in the same network, or because it runs it.
@@ -474,12 +482,22 @@ fn split(change: RouteChange, limit: usize) -> impl Iterator<Item = RouteChange>
 fn size(route: &ServiceRoute) -> usize {
     let texts = route.ports.iter().filter_map(|port| port.http.as_ref()).map(|http| {
         let tls = http.tls.as_ref().map_or(0, PortTls::bytes);
-        http.hosts.iter().map(|host| host.len() + 3).sum::<usize>() + http.path.len() + tls
+        let headers = http.response_headers.iter().flat_map(|(name, value)| [name, value]);
+        HTTP + http.hosts.iter().chain(headers).map(|text| text.len() + 3).sum::<usize>()
+            + http.path.len()
+            + tls
     });
-    let endpoints: usize = route.endpoints.iter().map(|it| ENDPOINT + it.hostname.len()).sum();
+    let endpoints: usize = route
+        .replicas()
+        .map(|it| {
+            ENDPOINT + it.host_names().map(|name| name.len() + 16).sum::<usize>() + it.targets.len() * 3
+        })
+        .sum();
+    let ports: usize = route.ports.iter().map(|port| PORT + port.allow.len() * ALLOWED).sum();
+    let page = route.maintenance.as_ref().map_or(0, String::len);
     let names = route.stack.len() + route.aliases.iter().map(|(_, alias)| ALIAS + alias.len()).sum::<usize>();
     let absent: usize = route.absent_hosts.iter().map(|name| name.len() + 3).sum();
-    ROUTE + names + absent + endpoints + route.ports.len() * PORT + texts.sum::<usize>()
+    ROUTE + names + absent + endpoints + ports + page + texts.sum::<usize>()
 }
 
 #[cfg(test)]
@@ -500,6 +518,7 @@ mod tests {
             addresses: Vec::new(),
             targets: Vec::new(),
             hostname: String::new(),
+            ..Endpoint::default()
         };
         let route = endpoints.map(|all| ServiceRoute {
             service: ServiceId(service),

@@ -161,6 +161,12 @@ impl Agent {
             engine: "28".into(),
             engine_ok: self.engine_ok,
             volumes: self.volumes.iter().cloned().collect(),
+            local_repositories: self
+                .images
+                .keys()
+                .filter_map(|image| model::registry::short_repository(image))
+                .map(str::to_owned)
+                .collect(),
             cpu_millis: 64_000,
             memory: 1 << 40,
             files: true,
@@ -218,7 +224,7 @@ impl Agent {
                 Vec::new()
             }
             ManagerMessage::Routes(change) => self.route(*change),
-            ManagerMessage::ResolveImage { image, registry, current } => {
+            ManagerMessage::ResolveImage { image, registry, current, .. } => {
                 self.asked += 1;
                 if !self.resolves {
                     return Vec::new();

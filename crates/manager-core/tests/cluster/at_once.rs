@@ -83,8 +83,15 @@ fn secret_gets_a_version_for_each_value() {
 fn with_volume(name: &str) -> ServiceSpec {
     let mut spec = spec(name, 1);
     let source = MountSource::Volume("data".into());
-    spec.template.container.mounts =
-        vec![Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }];
+    spec.template.container.mounts = vec![Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }];
     spec
 }
 

@@ -216,7 +216,13 @@ fn a_record_says_which_home_was_set_and_takes_no_update_for_a_deployment() {
     assert_eq!(last(&world).reason, "");
 
     let mut web = spec("web", 0);
-    web.ports.push(IngressPort { published: 8080, target: 80, http: None, proxy_protocol: false });
+    web.ports.push(IngressPort {
+        published: 8080,
+        target: 80,
+        http: None,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    });
     world.admin(Request::CreateService(web.clone().into()));
     web.labels.insert("a".into(), "b".into());
     let expected = world.store(ONE).service_by_name("web").expect("declared").generation;

@@ -49,7 +49,13 @@ fn authority(world: &mut World, email: &str) {
 fn web() -> Request {
     let (hosts, tls) = (vec![HOST.to_owned()], Some(PortTls::of_secret("auto")));
     let http = HttpPort { hosts, tls, ..HttpPort::default() };
-    let port = IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false };
+    let port = IngressPort {
+        published: 443,
+        target: 80,
+        http: Some(http),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    };
     Request::CreateService(ServiceSpec { ports: vec![port], ..spec("web", 1) }.into())
 }
 

@@ -116,6 +116,37 @@ fn image_of_no_registry_is_asked_of_nodes_and_of_no_registry() {
 }
 
 #[test]
+fn short_name_means_docker_hub_only_if_no_node_has_loaded_that_repository() {
+    let mut world = World::new(52);
+    let node = world.join_node();
+    create(&mut world, "nginx:1.27");
+    assert!(matches!(release(&world).1, Some(ImagePin::Digest(image)) if image.starts_with("nginx@")));
+    agent(&mut world, node).images.insert(OWN.into(), digest("7"));
+    world.hang_up(node);
+    world.connect(node, None);
+    world.run_for(Duration::from_secs(1));
+    deploy(&mut world, "lab/web:2").expect("accepted");
+    world.run_for(Duration::from_secs(10));
+    assert_eq!(release(&world), (2, None), "a stranger's lab/web:2 is not pulled");
+}
+
+#[test]
+fn pull_secret_must_exist_and_stays_while_it_is_used() {
+    let mut world = World::new(53);
+    let (kind, name) = (ItemKind::Secret, "logins".to_owned());
+    let web = ServiceSpec { pull_secret: Some(name.clone()), ..spec("web", 0) };
+    let create = Request::CreateService(web.into());
+    assert_eq!(
+        world.insist(admin(), create.clone()).expect_err("it could become another team's").code,
+        ErrorCode::NotFound
+    );
+    let spec = ItemSpec { kind, name: name.clone(), labels: [].into(), template: false };
+    world.admin(Request::put(Object::Item { spec, value: Clear::new("reg.example ci:secret") }));
+    world.admin(create);
+    assert!(world.store(ONE).item_users(kind, &name).next().is_some());
+}
+
+#[test]
 fn nodes_go_before_the_default_registry_and_what_they_lack_is_its() {
     let (mut world, node) = site(DefaultRegistry::Host("reg.example".into()), "reg.example");
     agent(&mut world, node).images.insert(OWN.into(), digest("7"));
@@ -537,8 +568,15 @@ fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
     };
     let mut spec = (*web(&world).spec).clone();
     let (source, target) = (MountSource::Bind("/data".into()), "/data".into());
-    spec.template.container.mounts =
-        vec![Mount { source, target, read_only: true, cache: false, shared: false }];
+    spec.template.container.mounts = vec![Mount {
+        source,
+        target,
+        read_only: true,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }];
     update(&mut world, spec.clone());
     world.until("the release fails", |world| {
         web(world)

@@ -264,8 +264,15 @@ fn runs_that_may_overlap_do_not_write_to_one_volume() {
     let declared = |overlap, shared| {
         let (source, target) = (MountSource::Volume("index".into()), "/index".into());
         let mut job = job("any");
-        job.template.container.mounts =
-            vec![Mount { source, target, read_only: false, cache: false, shared }];
+        job.template.container.mounts = vec![Mount {
+            source,
+            target,
+            read_only: false,
+            cache: false,
+            shared,
+            subpath: String::new(),
+            propagation: Default::default(),
+        }];
         let (name, schedule) = ("index".into(), "0 3 * * *".into());
         Request::put(Object::Cron(
             CronSpec { name, schedule, overlap, job: job.into(), ..CronSpec::default() }.into(),

@@ -77,7 +77,15 @@ fn allow(world: &mut World, names: &str, services: u64) {
 fn with_volume(name: &str, app: &str) -> ServiceSpec {
     let mut spec = of_team(name, app);
     let source = MountSource::Volume("data".into());
-    let mount = Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false };
+    let mount = Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    };
     spec.template.container.mounts.push(mount);
     spec
 }
@@ -108,7 +116,13 @@ fn nobody_takes_what_is_meant_for_another_by_another_spelling() {
     let id = world.store(ONE).service_by_name("web").expect("made").id.to_string();
     let mut odd = of_team("odd", "mal");
     let http = Some(HttpPort { path: "/%73hop".into(), ..HttpPort::default() });
-    odd.ports = vec![IngressPort { published: 8080, target: 80, proxy_protocol: false, http }];
+    odd.ports = vec![IngressPort {
+        published: 8080,
+        target: 80,
+        proxy_protocol: false,
+        http,
+        ..IngressPort::default()
+    }];
     for (spec, why) in [
         (of_team("web.1", "mal"), "a task of"),
         (of_team(&id[..12], "mal"), "the id of"),
@@ -147,7 +161,15 @@ fn a_guest_of_a_volume_declares_no_failover() {
     let mut before = guest.clone();
     let mounts = &mut before.template.container.mounts;
     let (source, target) = (MountSource::Volume("own".into()), "/own".into());
-    mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
+    mounts.push(Mount {
+        source,
+        target,
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    });
     mounts[0].cache = true;
     world.insist(mal.clone(), Request::CreateService(before.into())).expect("for its own");
     let expected = world.store(ONE).service_by_name("guest").expect("made").generation;

@@ -101,12 +101,25 @@ fn what_runs_against_a_policy_is_told_and_who_only_reads_sets_none() {
 fn old(name: &str) -> ServiceSpec {
     let mut old = spec(name, 1);
     let source = MountSource::Bind("/home/ann".into());
-    old.template.container.mounts =
-        vec![Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }];
+    old.template.container.mounts = vec![Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }];
     let (certificate, key) = ("/etc/tls.pem".into(), "/etc/tls.key".into());
     let tls = PortTls { certificate, key, ..PortTls::default() };
     let http = HttpPort { tls: Some(tls), ..HttpPort::default() };
-    old.ports = vec![IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false }];
+    old.ports = vec![IngressPort {
+        published: 443,
+        target: 80,
+        http: Some(http),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }];
     old
 }
 

@@ -22,7 +22,8 @@ use model::{
 use crate::world::{ONE, World, admin, spec, told};
 
 fn publishing(name: &str, published: u16) -> ServiceSpec {
-    let port = IngressPort { published, target: 80, http: None, proxy_protocol: false };
+    let port =
+        IngressPort { published, target: 80, http: None, proxy_protocol: false, ..IngressPort::default() };
     ServiceSpec { ports: vec![port], ..spec(name, 1) }
 }
 
@@ -55,7 +56,7 @@ fn a_port_of_a_nodes_own_and_one_of_all_nodes_do_not_meet() {
     let node = world.join_node();
     let on_its_node = |name: &str, constraint: &str| {
         let mut spec = spec(name, 1);
-        let port = PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp };
+        let port = PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp, address: None };
         spec.template.container.ports = vec![port];
         spec.template.placement.constraints = vec![constraint.parse().expect("a constraint")];
         Request::CreateService(spec.into())
@@ -84,7 +85,8 @@ fn a_cron_has_its_port_on_the_nodes_and_a_job_until_it_has_ended() {
     world.join_node();
     let job = |name: &str, published: u16| {
         let mut job = crate::jobs::job(name);
-        job.template.container.ports = vec![PortSpec { target: 80, published, protocol: Protocol::Tcp }];
+        job.template.container.ports =
+            vec![PortSpec { target: 80, published, protocol: Protocol::Tcp, address: None }];
         job
     };
     let cron = |published: u16| {
@@ -128,7 +130,7 @@ fn a_port_does_not_change_its_mode_in_a_release_that_waits() {
     };
     let mut on_its_node = spec("web", 1);
     on_its_node.template.container.ports =
-        vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp }];
+        vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp, address: None }];
     on_its_node.update.canary = Some(Default::default());
     let text = told(&update(&on_its_node).expect_err("the other replicas would get no request"));
     assert!(text.contains("port 9100 changes its mode"), "{text}");
@@ -156,7 +158,8 @@ fn a_number_is_kept_for_the_way_back_of_an_unfinished_release() {
     let mut world = World::new(98);
     world.join_node();
     let on_its_node = |mut spec: ServiceSpec, published| {
-        spec.template.container.ports = vec![PortSpec { target: 80, published, protocol: Protocol::Tcp }];
+        spec.template.container.ports =
+            vec![PortSpec { target: 80, published, protocol: Protocol::Tcp, address: None }];
         spec
     };
     world.admin(Request::CreateService(on_its_node(publishing("web", 9100), 9101).into()));
@@ -224,13 +227,20 @@ fn a_label_brings_no_two_services_to_one_port_or_volume() {
     let writer = |name| {
         let source = MountSource::Volume("data".into());
         let mut spec = spec(name, 1);
-        spec.template.container.mounts =
-            vec![Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }];
+        spec.template.container.mounts = vec![Mount {
+            source,
+            target: "/data".into(),
+            read_only: false,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        }];
         spec
     };
     let mut exporter = spec("exporter", 1);
     exporter.template.container.ports =
-        vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp }];
+        vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp, address: None }];
     world.admin(Request::CreateService(publishing("web", 9100).into()));
     for (label, spec) in [("a", writer("one")), ("b", writer("two")), ("c", exporter)] {
         world.admin(only_on(label, spec));
@@ -258,7 +268,8 @@ fn a_rollback_is_refused_where_an_update_would_be() {
         world.run_for(Duration::from_secs(1));
     };
     let (mut first, mut second) = (spec("web", 0), spec("web", 0));
-    first.template.container.ports = vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp }];
+    first.template.container.ports =
+        vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp, address: None }];
     first.labels.insert(model::stack::NAMESPACE.into(), "lab".into());
     let labels = first.labels.clone();
     second.labels = labels.clone();

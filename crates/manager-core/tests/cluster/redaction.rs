@@ -51,7 +51,15 @@ fn words() -> Vec<String> {
 }
 
 fn mount(source: MountSource, target: &str) -> Mount {
-    Mount { source, target: format!("/{target}/{PASSWORD}"), read_only: false, cache: false, shared: false }
+    Mount {
+        source,
+        target: format!("/{target}/{PASSWORD}"),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }
 }
 
 fn job() -> ServiceSpec {
@@ -89,7 +97,13 @@ fn service() -> ServiceSpec {
         .push(mount(MountSource::Remote { name: "nas".into(), driver: "smb".into(), options }, "nas"));
     spec.update.pre_deploy = Some(Hook { command: words(), ..Hook::default() });
     let http = Some(HttpPort { log_mask: vec![format!("{PASSWORD}/*")], ..HttpPort::default() });
-    spec.ports = vec![IngressPort { published: 8080, target: 80, http, proxy_protocol: false }];
+    spec.ports = vec![IngressPort {
+        published: 8080,
+        target: 80,
+        http,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }];
     spec
 }
 

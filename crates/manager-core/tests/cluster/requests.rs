@@ -56,8 +56,15 @@ fn a_retry_is_not_refused_for_what_its_first_attempt_has_done() {
     world.join_node();
     let mut db = spec("db", 1);
     let (source, target) = (MountSource::Volume("data".into()), "/data".into());
-    db.template.container.mounts =
-        vec![Mount { source, target, read_only: false, cache: false, shared: false }];
+    db.template.container.mounts = vec![Mount {
+        source,
+        target,
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }];
     for _ in 0..2 {
         world.insist_as(admin(), 42, Request::CreateService(db.clone().into())).expect("accepted");
     }
@@ -649,7 +656,15 @@ fn a_second_writer_of_a_volume_is_refused_unless_the_declaration_asks_for_it() {
     world.join_node();
     let with = |name: &str, replicas, shared| {
         let source = MountSource::Volume("data".into());
-        let mount = Mount { source, target: "/data".into(), read_only: false, cache: false, shared };
+        let mount = Mount {
+            source,
+            target: "/data".into(),
+            read_only: false,
+            cache: false,
+            shared,
+            subpath: String::new(),
+            propagation: Default::default(),
+        };
         let mut spec = spec(name, replicas);
         spec.template.container.mounts = vec![mount];
         Arc::new(spec)

@@ -26,7 +26,13 @@ fn create(world: &mut World, name: &str, replicas: u32, change: impl FnOnce(&mut
 
 fn published(port: u16) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
-        spec.ports = vec![IngressPort { published: port, target: 80, http: None, proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published: port,
+            target: 80,
+            http: None,
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
     }
 }
 
@@ -109,7 +115,13 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
     update(&mut world, 9090, None);
     let service = world.store(ONE).service_by_name("web").expect("declared");
     let (expected, mut spec) = (service.generation, (*service.spec).clone());
-    spec.ports.push(IngressPort { published: 8081, target: 9100, http: None, proxy_protocol: false });
+    spec.ports.push(IngressPort {
+        published: 8081,
+        target: 9100,
+        http: None,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    });
     world.admin(Request::UpdateService {
         service: "web".into(),
         expected,

@@ -369,7 +369,13 @@ const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICA
 /// A service whose port presents a secret.
 fn certified(secret: &str) -> ServiceSpec {
     let http = HttpPort { tls: Some(PortTls::of_secret(secret)), ..HttpPort::default() };
-    let port = IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false };
+    let port = IngressPort {
+        published: 443,
+        target: 80,
+        http: Some(http),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    };
     ServiceSpec { ports: vec![port], ..spec("web", 1) }
 }
 

@@ -191,7 +191,13 @@ fn requests_that_all_failed_are_told_only_while_they_are_recent() {
     let mut world = World::new(6);
     let node = world.join_node();
     let mut web = spec("web", 1);
-    web.ports = vec![IngressPort { published: 80, target: 81, http: None, proxy_protocol: false }];
+    web.ports = vec![IngressPort {
+        published: 80,
+        target: 81,
+        http: None,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }];
     world.admin(Request::CreateService(web.into()));
     world.run_for(Duration::from_secs(10));
     let task = world.store(ONE).tasks().next().expect("a replica").id;

@@ -229,7 +229,15 @@ fn with_password(name: &str, force: u64) -> ServiceSpec {
     let options =
         [("type", "cifs"), ("o", "user=shop,password=a: hunter2")].map(|(k, v)| (k.into(), v.into())).into();
     let source = MountSource::Remote { name: "nas".into(), driver: "local".into(), options };
-    let share = Mount { source, target: "/nas".into(), read_only: true, cache: false, shared: false };
+    let share = Mount {
+        source,
+        target: "/nas".into(),
+        read_only: true,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    };
     spec.template.container.mounts.push(share);
     spec
 }

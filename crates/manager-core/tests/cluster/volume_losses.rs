@@ -352,6 +352,8 @@ fn mounting(name: &str, replicas: u32, volume: &str) -> ServiceSpec {
         read_only: false,
         cache: false,
         shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
     });
     service
 }

@@ -38,7 +38,15 @@ pub fn world(seed: u64) -> World {
     world.admin(Request::SetSettings(ClusterSettings { volume_repository: "snapshots".into(), ..settings }));
     let mut db = spec("db", 1);
     let source = MountSource::Volume("data".into());
-    let mount = Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false };
+    let mount = Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    };
     db.template.container.mounts.push(mount);
     world.admin(Request::CreateService(db.into()));
     let runs = |world: &World| world.store(ONE).tasks().any(|task| task.observed.state == TaskState::Running);
@@ -564,7 +572,15 @@ fn hook_of_a_backup_does_not_run_in_a_cron_whose_policy_forbids_commands() {
     let mut world = world(314);
     let mut job = crate::jobs::job("");
     let source = MountSource::Volume("reports".into());
-    let mount = Mount { source, target: "/out".into(), read_only: false, cache: false, shared: false };
+    let mount = Mount {
+        source,
+        target: "/out".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    };
     job.template.container.mounts.push(mount);
     let (name, schedule) = ("sync".into(), "1 1 1 1 *".into());
     world.admin(Request::put(Object::Cron(

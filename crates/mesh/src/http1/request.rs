@@ -256,6 +256,17 @@ impl Forwarded {
         String::from_utf8_lossy(&self.bytes[self.cookies.clone()])
     }
 
+    /// All of it for a replica that serves `prefix` at its root. The path must lie under `prefix`.
+    pub fn without_prefix(&self, prefix: &str) -> Vec<u8> {
+        const VERSION: &[u8] = b" HTTP/1.1\r\n";
+        let rest = self.target().strip_prefix(prefix).unwrap_or(self.target());
+        let root: &[u8] = if rest.starts_with('/') { b"" } else { b"/" };
+        let mut out = [&self.bytes[..self.target.start], root, rest.as_bytes(), VERSION].concat();
+        write_field(&mut out, "x-forwarded-prefix", prefix.as_bytes());
+        out.extend_from_slice(&self.bytes[self.target.end + VERSION.len()..]);
+        out
+    }
+
     /// Whether it is one of gRPC.
     pub fn is_grpc(&self) -> bool {
         let mut space = super::space();

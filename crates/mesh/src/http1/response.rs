@@ -1,5 +1,7 @@
 //! A replica's answer.
 
+use std::collections::BTreeMap;
+
 use httparse::{Error, Header, ParserConfig, Status};
 
 use super::{Framing, Options, Reading, Space, agrees, has_token, length, write_field};
@@ -32,6 +34,8 @@ pub struct Response<'h, 'b> {
 pub struct Added<'a> {
     /// A cookie of ours.
     pub cookie: Option<&'a str>,
+    /// The [response headers](model::traffic::route::HttpPort::response_headers) of the route.
+    pub headers: Option<&'a BTreeMap<String, String>>,
     /// When it came, for one that does not say it itself.
     pub date: Option<&'a str>,
     /// What is said of the client's connection.
@@ -135,7 +139,14 @@ impl<'h, 'b> Response<'h, 'b> {
         out.push(b' ');
         out.extend_from_slice(self.reason.as_bytes());
         out.extend_from_slice(b"\r\n");
+        let headers = || added.headers.into_iter().flatten();
+        for (name, value) in headers().filter(|(_, value)| !value.is_empty()) {
+            write_field(out, name, value.as_bytes());
+        }
         for (name, value) in self.passed() {
+            if headers().any(|(replaced, _)| replaced.eq_ignore_ascii_case(name)) {
+                continue;
+            }
             match value.contains(&b'\n') {
                 true => write_field(out, name, &in_one_line(value)),
                 false => write_field(out, name, value),

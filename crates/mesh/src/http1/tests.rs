@@ -252,7 +252,13 @@ fn an_answer_goes_on_without_what_was_for_one_connection() {
                 Content-Length: 5\r\nContent-Length: 5\r\nUpgrade: h2c\r\n\r\n";
     let out = passed_on(
         head,
-        Added { cookie: Some("a=b"), date: Some("today"), connection: Some("close"), is_old: false },
+        Added {
+            cookie: Some("a=b"),
+            date: Some("today"),
+            connection: Some("close"),
+            is_old: false,
+            headers: None,
+        },
     );
     assert_eq!(
         text(&out),

@@ -47,6 +47,7 @@ fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
         addresses: vec![NetworkAddress { network: NETWORK, address: Ipv4Addr::new(10, 20, task as u8, 2) }],
         targets: Vec::new(),
         hostname: String::new(),
+        ..Endpoint::default()
     };
     ServiceRoute {
         service: ServiceId(id),
@@ -61,11 +62,17 @@ fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
 fn http(hosts: &[&str], path: &str) -> IngressPort {
     let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
     let settings = HttpPort { hosts, path: path.to_owned(), ..HttpPort::default() };
-    IngressPort { published: 80, target: 8080, http: Some(settings), proxy_protocol: false }
+    IngressPort {
+        published: 80,
+        target: 8080,
+        http: Some(settings),
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }
 }
 
 fn tcp() -> IngressPort {
-    IngressPort { published: 80, target: 8080, http: None, proxy_protocol: false }
+    IngressPort { published: 80, target: 8080, http: None, proxy_protocol: false, ..IngressPort::default() }
 }
 
 fn found(table: &Table, host: &str, path: &str) -> Option<u64> {

@@ -26,6 +26,11 @@ pub fn about(request: &Request) -> Option<About> {
         }
         Request::Deploy { service, .. } => About::new("deploy", "service", service),
         Request::SteerRollout { service, step, .. } => About::new(&step.to_string(), "service", service),
+        Request::SetMaintenance { service, enabled } => About::new(
+            if *enabled { "start maintenance of" } else { "end maintenance of" },
+            "service",
+            service,
+        ),
         Request::RemoveService(service) => About::new("remove", "service", service),
         Request::UpdateNode { node, .. } => About::new("update", "node", node),
         Request::RemoveNode { node, .. } => About::new("remove", "node", node),

@@ -107,6 +107,24 @@ pub enum Command {
     },
     /// New replica counts, all or none. Idempotent; needs no generation.
     ScaleServices(Vec<(ServiceId, u32)>),
+    /// A step of the autoscaler. Rejected if the service has changed since it was decided.
+    Autoscale {
+        /// Which service.
+        id: ServiceId,
+        /// The generation that it was decided on.
+        expected: Generation,
+        /// The new count, which may be the present one.
+        replicas: u32,
+        /// Why.
+        why: Message,
+    },
+    /// Shows the maintenance page on a service's HTTP ports, or ends that.
+    SetMaintenance {
+        /// Which service.
+        id: ServiceId,
+        /// Whether the page is shown.
+        enabled: bool,
+    },
     /// The previous declaration again, or that of a kept release. Rejected when there is none.
     RollbackService {
         /// Which.

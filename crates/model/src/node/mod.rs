@@ -68,6 +68,8 @@ pub struct NodeSpec {
     pub resources: Counts,
 }
 
+/// Repositories that a node lists in [`Facts::local_repositories`].
+pub const MAX_LOCAL_REPOSITORIES: usize = 1_000;
 /// Named volumes of a node that managers are told of; with the longest names they fill half an entry
 /// of the log. Further ones are taken for volumes that no node has.
 pub const MAX_VOLUMES: usize = 2_048;
@@ -120,6 +122,10 @@ pub struct Facts {
     /// Those of them that have a directory, options or a driver; at most [`MAX_VOLUMES_WITH_OPTIONS`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub volumes_with_options: BTreeSet<String>,
+    /// The [repositories](crate::registry::short_repository) of the images that were loaded or built on it, at most
+    /// [`MAX_LOCAL_REPOSITORIES`]. Docker Hub is not asked for them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub local_repositories: BTreeSet<String>,
     /// Devices that its CDI specifications describe, such as `nvidia.com/gpu=0`; at most
     /// [`MAX_DEVICES`](crate::node::counted::MAX_DEVICES).
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -180,6 +186,7 @@ impl Facts {
     /// Nor has the node shrunk.
     pub fn keep_engine_facts_of(&mut self, known: &Self) {
         if self.engine.is_empty() {
+            self.local_repositories.clone_from(&known.local_repositories);
             (self.cpu_millis, self.memory) =
                 (self.cpu_millis.max(known.cpu_millis), self.memory.max(known.memory));
             self.volumes

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::service::autoscale::LoadSample;
 use crate::{
     cluster::{
         restore::{Checkpoint, RunningTask},
@@ -299,6 +300,8 @@ pub enum AgentMessage {
     Routed(RouteVersion),
     /// What the node's mesh saw, as the sender, of replicas that are new or of which it saw any request fail.
     Seen(Vec<Seen>),
+    /// The answer to [`ManagerMessage::MeasureLoad`].
+    Load(Vec<LoadSample>),
     /// Requests that the node's mesh took for services.
     Counted {
         /// Over how long.
@@ -423,6 +426,9 @@ pub enum ManagerMessage {
         /// What the node got from the registry earlier is no answer: is the tag another by now?
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         current: bool,
+        /// The login of the service that has the image, if it brings one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        login: Option<Login>,
     },
     /// A pull may begin.
     PullGranted {
@@ -468,6 +474,13 @@ pub enum ManagerMessage {
         tasks: Vec<TaskId>,
         /// Go on, instead of saying it once.
         follow: bool,
+    },
+    /// Answer with [`AgentMessage::Load`].
+    MeasureLoad {
+        /// The node's tasks whose CPU time is wanted.
+        cpu: Vec<TaskId>,
+        /// The tasks, on any node, whose requests in flight are wanted.
+        requests: Vec<TaskId>,
     },
     /// Open a stream of its own and run a command in the task's container.
     OpenExec {

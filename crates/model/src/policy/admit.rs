@@ -400,9 +400,11 @@ impl<'a> Judge<'a> {
     pub(super) fn grants_bind(&self, path: &str, read_only: bool) -> bool {
         let container = &self.new.template.container;
         let runs_as = |user: &str| {
-            let own = container.user.as_deref().unwrap_or_default();
-            let is_it = own == user || own.split_once(':').is_some_and(|(own, _)| own == user);
-            is_it && container.runtime.groups.is_empty()
+            let is_it = |own: &str| own == user || own.split_once(':').is_some_and(|(own, _)| own == user);
+            let mut of_hooks = container.lifecycle_hooks().filter_map(|hook| hook.user.as_deref());
+            is_it(container.user.as_deref().unwrap_or_default())
+                && of_hooks.all(is_it)
+                && container.runtime.groups.is_empty()
         };
         let of = |have: &String| {
             let grant = BindGrant::of(have);

@@ -172,6 +172,8 @@ mod tests {
             read_only: false,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         spec.template.container.mounts = paths.iter().map(mount).collect();
         spec
@@ -179,7 +181,13 @@ mod tests {
 
     fn certified(tls: PortTls) -> ServiceSpec {
         let http = HttpPort { tls: Some(tls), ..HttpPort::default() };
-        let port = IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false };
+        let port = IngressPort {
+            published: 443,
+            target: 80,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        };
         ServiceSpec { name: "web".into(), ports: vec![port], ..ServiceSpec::default() }
     }
 

@@ -57,9 +57,9 @@ impl Judge<'_> {
     /// Published ports, on the ingress nodes and on a task's own.
     pub(super) fn published(&mut self, own: &OwnPorts) {
         let new = self.new;
-        let ingress = new.ports.iter().map(|port| (port.published, Protocol::Tcp));
+        let ingress = new.ports.iter().map(|port| port.binding());
         let ingress = ingress.enumerate().map(|(n, port)| (format!("ports[{n}].published"), port));
-        let node = new.template.container.ports.iter().map(|port| (port.published, port.protocol));
+        let node = new.template.container.ports.iter().map(|port| port.binding());
         let node =
             node.enumerate().map(|(n, port)| (format!("template.container.ports[{n}].published"), port));
         // 0: the engine chooses one of its own range.
@@ -99,6 +99,7 @@ mod tests {
             target: 80,
             http: None,
             proxy_protocol: false,
+            ..IngressPort::default()
         };
         ServiceSpec { name: "web".into(), ports: ports.iter().map(port).collect(), ..ServiceSpec::default() }
     }
@@ -164,7 +165,7 @@ mod tests {
             assert_eq!(refused(&publishing(&[port]), &[]).len(), 1, "{port}");
         }
         let mut spec = publishing(&[]);
-        let port = |protocol| PortSpec { target: 80, published: 7420, protocol };
+        let port = |protocol| PortSpec { target: 80, published: 7420, protocol, address: None };
         spec.template.container.ports = vec![port(Protocol::Tcp), port(Protocol::Udp)];
         let found = findings(&spec, &[]);
         let [breach] = &found[..] else { panic!("{found:?}") };

@@ -147,6 +147,13 @@ pub enum Request {
     Preview(Box<Request>),
     /// New replica counts, all or none.
     ScaleServices(Vec<(Reference, u32)>),
+    /// Shows the maintenance page on a service's HTTP ports, or ends that.
+    SetMaintenance {
+        /// Which service.
+        service: Reference,
+        /// Whether the page is shown.
+        enabled: bool,
+    },
     /// The previous declaration again.
     RollbackService(Reference),
     /// The declaration of a kept release again.

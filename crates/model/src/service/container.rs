@@ -1,6 +1,6 @@
 //! What a container is made of: everything an agent needs besides the task's identity.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,7 @@ use crate::{
     policy::places::{clean, is_under},
     registry::is_named,
     service::{
+        hook::LifecycleHook,
         item::FileMount,
         probe::{Diagnosis, Probes},
         runtime::Runtime,
@@ -39,7 +40,7 @@ pub struct ContainerSpec {
     pub user: Option<String>,
     /// The working directory, absolute.
     pub workdir: Option<String>,
-    /// May contain `{{.Service.Name}}`, `{{.Task.Slot}}`, `{{.Task.ID}}`, `{{.Node.Hostname}}` and `{{.Node.ID}}`.
+    /// May contain `{{.Service.Name}}`, `{{.Task.Slot}}`, `{{.Task.ID}}`, `{{.Task.Name}}`, `{{.Node.Hostname}}` and `{{.Node.ID}}`.
     pub hostname: Option<String>,
     /// Binds, volumes and tmpfs.
     pub mounts: Vec<Mount>,
@@ -63,6 +64,12 @@ pub struct ContainerSpec {
     /// What is run in it when a rollback takes it back. May run again after a restart of the agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_resume: Option<Diagnosis>,
+    /// Commands that run in it after each start. It is not ready until they have succeeded, and unhealthy if one fails.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub post_start: Vec<LifecycleHook>,
+    /// Commands that run in it before the stop signal, together for no longer than `stop_grace`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_stop: Vec<LifecycleHook>,
     /// The signal that asks it to stop, such as `SIGTERM` (the default).
     pub stop_signal: Option<String>,
     /// How long it may take to stop before it is killed; `None` means 10 s.
@@ -232,6 +239,17 @@ impl ContainerSpec {
         !self.read_only && !self.mounts.iter().any(above)
     }
 
+    /// Whether the directory of a path is meant for the Docker API's socket alone, and can be mounted as a whole.
+    pub fn is_socket_directory(path: &str) -> bool {
+        let path = clean(path);
+        path.ends_with("/docker.sock") && path.matches('/').count() > 2 && path != MountSource::DOCKER_SOCKET
+    }
+
+    /// Its `post_start` and `pre_stop` hooks.
+    pub fn lifecycle_hooks(&self) -> impl Iterator<Item = &LifecycleHook> {
+        self.post_start.iter().chain(&self.pre_stop)
+    }
+
     /// The grace between the stop signal and the kill.
     pub fn stop_grace(&self) -> Duration {
         self.stop_grace.unwrap_or(Duration::from_secs(10))
@@ -361,9 +379,61 @@ pub struct Mount {
     /// Several containers may write to this volume or directory at once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// The directory in a named volume that is mounted instead of the whole volume; empty: the whole volume.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub subpath: String,
+    /// Of a bind mount: whether mounts that are made below it later are passed on.
+    #[serde(default, skip_serializing_if = "Propagation::is_private")]
+    pub propagation: Propagation,
+}
+
+/// Docker's bind propagation. The modes with `r` also apply to the mounts that exist below the bind mount.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Propagation {
+    /// Later mounts are not passed on.
+    #[default]
+    Rprivate,
+    /// The node's mounts reach the container.
+    Slave,
+    /// The same, recursively.
+    Rslave,
+    /// The container's mounts reach the node too.
+    Shared,
+    /// The same, recursively.
+    Rshared,
+}
+
+display_as_stored!(Propagation);
+
+impl Propagation {
+    /// Whether this is the default, which is not stored.
+    pub fn is_private(&self) -> bool {
+        *self == Self::Rprivate
+    }
+}
+
+impl std::str::FromStr for Propagation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = [Self::Rprivate, Self::Slave, Self::Rslave, Self::Shared, Self::Rshared];
+        let found =
+            all.into_iter().find(|mode| mode.to_string() == text || (mode.is_private() && text == "private"));
+        found.ok_or_else(|| {
+            format!("\"{text}\" is no propagation; write rprivate, slave, rslave, shared or rshared")
+        })
+    }
 }
 
 impl Mount {
+    /// A writable mount without options.
+    pub fn new(source: MountSource, target: impl Into<String>) -> Self {
+        let (read_only, cache, shared, subpath, propagation) = Default::default();
+        Self { source, target: target.into(), read_only, cache, shared, subpath, propagation }
+    }
+
     /// The volume that only one container may write to, since it holds data.
     pub fn exclusive_volume(&self) -> Option<&str> {
         match &self.source {
@@ -387,8 +457,15 @@ pub enum Protocol {
 
 display_as_stored!(Protocol);
 
+impl Protocol {
+    /// Whether this is the default, which is not stored.
+    pub fn is_tcp(&self) -> bool {
+        *self == Self::Tcp
+    }
+}
+
 /// A port of the container published on its node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PortSpec {
     /// In the container, 1-65535.
@@ -399,6 +476,16 @@ pub struct PortSpec {
     /// TCP or UDP.
     #[serde(default)]
     pub protocol: Protocol,
+    /// The only address of the node on which it is open, such as 127.0.0.1; `None`: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
+}
+
+impl PortSpec {
+    /// The port that it occupies on its node.
+    pub fn binding(&self) -> (u16, Protocol) {
+        (self.published, self.protocol)
+    }
 }
 
 /// Limits (enforced by the kernel) and reservations (never over-committed by the scheduler).

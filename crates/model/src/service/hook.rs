@@ -4,6 +4,7 @@
 //! It fills [`Slot::HOOK`](crate::service::Slot::HOOK) of its own service, so that its placement, logs and history are those of
 //! any task. It runs once: when nobody can say what became of it, it counts as failed rather than being started again.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,24 @@ impl Default for Hook {
     }
 }
 
+/// A command that runs in a replica's own container, after its start or before its stop.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct LifecycleHook {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// `USER[:GROUP]`; `None`: the container's user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The working directory; `None`: the container's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workdir: Option<String>,
+    /// Variables beside those of the container.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
+}
+
 impl Hook {
     /// The container of the hook, made from that of the release's replicas.
     pub fn container(&self, replica: &ContainerSpec) -> ContainerSpec {
@@ -59,6 +78,8 @@ impl Hook {
             probes: Probes::default(),
             on_standby: None,
             on_resume: None,
+            post_start: Vec::new(),
+            pre_stop: Vec::new(),
             ..replica.clone()
         }
     }

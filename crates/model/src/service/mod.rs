@@ -1,5 +1,6 @@
 //! Services: what a user declares, and what the cluster keeps about it.
 
+pub mod autoscale;
 pub mod container;
 pub mod cron;
 pub mod hook;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{Generation, NodeId, ServiceId},
     service::{
+        autoscale::{Autoscale, ScalingStep},
         container::ContainerSpec,
         hook::Hook,
         job::{JobPolicy, JobStatus},
@@ -39,8 +41,8 @@ use crate::{
 pub use crate::service::{
     release::{MAX_HISTORY, Release, ReleaseNote, ReleaseResult},
     rollout::{
-        Canary, CanaryPolicy, Chosen, FailureAction, Promotion, Rollout, RolloutState, RolloutStep, Share,
-        UpdateOrder, UpdatePolicy,
+        Canary, CanaryPolicy, Chosen, FailureAction, Promotion, RollbackPolicy, Rollout, RolloutState,
+        RolloutStep, Share, UpdateOrder, UpdatePolicy,
     },
 };
 
@@ -196,6 +198,20 @@ pub struct ServiceSpec {
     /// node's heartbeat timeout if two replicas of a slot may run side by side, else 15 s. A change replaces no task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_after: Option<Duration>,
+    /// The HTML page that its HTTP ports show during maintenance; empty: the default page. A change replaces no task.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub maintenance_page: String,
+    /// Directories of bind mounts that a node creates, if they are missing, when the service first starts there. A change
+    /// replaces no task.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub new_directories: BTreeSet<String>,
+    /// Lets the managers choose the number of replicas. A change replaces no task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<Autoscale>,
+    /// A secret with logins for pulling its image, one `HOST USERNAME:PASSWORD` on each line. They go before the cluster's
+    /// logins. A change replaces no task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_secret: Option<String>,
 }
 
 impl ServiceSpec {
@@ -221,7 +237,7 @@ impl ServiceSpec {
 
     /// Does to the aliases of a way back what was done between `before` and `after`, without a
     /// release: one that was given up may be another service's by now.
-    pub fn follow_aliases(&mut self, before: &Self, after: &Self) {
+    fn follow_aliases(&mut self, before: &Self, after: &Self) {
         for network in &self.template.container.networks {
             let has = |spec: &Self, name: &String| spec.names_in(network).any(|own| own == name);
             let mut names = self.aliases.remove(network).unwrap_or_default();
@@ -230,6 +246,26 @@ impl ServiceSpec {
             names.extend(gained.cloned().collect::<Vec<_>>());
             self.aliases.extend((!names.is_empty()).then(|| (network.clone(), names)));
         }
+    }
+
+    /// Takes over the settings that belong to no release, where they have changed from `before` to `after`.
+    pub fn follow_settings(&mut self, before: &Self, after: &Self) {
+        fn follow<T: PartialEq + Clone>(own: &mut T, before: &T, after: &T) {
+            if before != after {
+                own.clone_from(after);
+            }
+        }
+        follow(&mut self.autoscale, &before.autoscale, &after.autoscale);
+        follow(&mut self.maintenance_page, &before.maintenance_page, &after.maintenance_page);
+        follow(&mut self.pull_secret, &before.pull_secret, &after.pull_secret);
+        if before.aliases != after.aliases {
+            self.follow_aliases(before, after);
+        }
+    }
+
+    /// Whether this is its pull secret.
+    pub fn pulls_with(&self, kind: crate::service::item::ItemKind, name: &str) -> bool {
+        kind == crate::service::item::ItemKind::Secret && self.pull_secret.as_deref() == Some(name)
     }
 
     /// The same with another version of a secret or config, wherever it mounts that.
@@ -362,6 +398,12 @@ pub struct Service {
     pub updated: ClusterTime,
     /// Set by `service rm`: its tasks are stopped, then it goes.
     pub removing: bool,
+    /// Its HTTP ports show the maintenance page. No deployment changes this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maintenance: bool,
+    /// The autoscaler's last steps, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scaling_steps: Vec<ScalingStep>,
 }
 
 impl Service {
@@ -430,8 +472,9 @@ impl Service {
         let on_host = self.template_of(number).into_iter().flat_map(|template| &template.container.ports);
         let on_host =
             on_host.filter(|port| port.protocol == container::Protocol::Tcp).map(|port| port.target);
-        let ports: BTreeSet<u16> =
-            self.ports_of(number).iter().map(|port| port.target).chain(on_host).collect();
+        let published = self.ports_of(number);
+        let published = published.iter().filter(|port| port.protocol.is_tcp()).map(|port| port.target);
+        let ports: BTreeSet<u16> = published.chain(on_host).collect();
         ports.into_iter().collect()
     }
 
@@ -452,6 +495,13 @@ impl Service {
         let specs = kept.map(|release| &release.spec).chain(&self.previous);
         let declared = &self.spec.template.container.networks;
         specs.flat_map(|spec| &spec.aliases).filter(|(network, _)| !declared.contains(network)).collect()
+    }
+
+    /// Its spec, and those that a rollback may return to.
+    pub fn specs(&self) -> impl Iterator<Item = &Arc<ServiceSpec>> {
+        std::iter::once(&self.spec)
+            .chain(&self.previous)
+            .chain(self.releases.iter().map(|release| &release.spec))
     }
 
     /// A kept release.
@@ -567,6 +617,28 @@ impl Service {
         let awaited = self.rollout.as_ref().filter(|rollout| rollout.target == version);
         let declared = || self.release(version)?.spec.update.pre_deploy.as_ref();
         awaited.and_then(|rollout| rollout.hook.as_ref()).or_else(declared)
+    }
+
+    /// The policy that its rollout follows: the update policy, with the rollback policy on top during a rollback.
+    pub fn rollout_policy(&self) -> Cow<'_, UpdatePolicy> {
+        match self.rollback_policy() {
+            Some(rollback) => Cow::Owned(rollback.over(&self.spec.update)),
+            None => Cow::Borrowed(&self.spec.update),
+        }
+    }
+
+    /// Its declaration with the [`rollout_policy`](Self::rollout_policy).
+    pub fn rollout_spec(&self) -> Cow<'_, ServiceSpec> {
+        match self.rollout_policy() {
+            Cow::Owned(update) => Cow::Owned(ServiceSpec { update, ..(*self.spec).clone() }),
+            Cow::Borrowed(_) => Cow::Borrowed(&self.spec),
+        }
+    }
+
+    fn rollback_policy(&self) -> Option<&RollbackPolicy> {
+        let goes_back =
+            |rollout: &Rollout| rollout.state == RolloutState::RollingBack || rollout.is_paused_rollback();
+        self.spec.update.rollback.as_ref().filter(|_| self.rollout.as_ref().is_some_and(goes_back))
     }
 
     /// Whether a rollout is under way: it replaces, returns, or watches its canaries.

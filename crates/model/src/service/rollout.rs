@@ -352,6 +352,44 @@ pub struct UpdatePolicy {
     /// Only where that is safe; see [`ServiceSpec::keeps_standby_of`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standby: Option<Duration>,
+    /// What differs in a rollback to this declaration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<RollbackPolicy>,
+}
+
+/// How a rollback replaces the replicas. Each field that is `None` is as in the [`UpdatePolicy`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RollbackPolicy {
+    /// Slots replaced at the same time, at least 1.
+    pub parallelism: Option<u32>,
+    /// Which comes first.
+    pub order: Option<UpdateOrder>,
+    /// The pause between two batches.
+    pub delay: Option<Duration>,
+    /// How long a replica is watched after it became healthy.
+    pub monitor: Option<Duration>,
+    /// `pause` or `continue`.
+    pub failure_action: Option<FailureAction>,
+    /// So many slots may fail before that happens.
+    pub max_failures: Option<Share>,
+}
+
+impl RollbackPolicy {
+    /// The update policy with these settings in place of its own.
+    pub fn over(&self, update: &UpdatePolicy) -> UpdatePolicy {
+        UpdatePolicy {
+            parallelism: self.parallelism.unwrap_or(update.parallelism),
+            order: self.order.unwrap_or(update.order),
+            delay: self.delay.unwrap_or(update.delay),
+            monitor: self.monitor.unwrap_or(update.monitor),
+            failure_action: self.failure_action.unwrap_or(update.failure_action),
+            max_failures: self.max_failures.unwrap_or(update.max_failures),
+            rollback: None,
+            ..update.clone()
+        }
+    }
 }
 
 impl UpdatePolicy {
@@ -378,6 +416,7 @@ impl Default for UpdatePolicy {
             pre_deploy: None,
             max_errors: Share::Percent(25),
             standby: None,
+            rollback: None,
         }
     }
 }
@@ -574,7 +613,13 @@ mod tests {
     fn a_single_replica_stops_first_without_ports_or_with_an_anonymous_volume() {
         let mut spec = ServiceSpec::default();
         assert!(!spec.order().start_first);
-        spec.ports.push(IngressPort { published: 80, target: 80, http: None, proxy_protocol: false });
+        spec.ports.push(IngressPort {
+            published: 80,
+            target: 80,
+            http: None,
+            proxy_protocol: false,
+            ..IngressPort::default()
+        });
         assert!(spec.order().start_first);
         let (source, target) = (MountSource::Anonymous, "/data".into());
         spec.template.container.mounts.push(Mount {
@@ -583,6 +628,8 @@ mod tests {
             read_only: false,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         });
         assert!(!spec.order().start_first);
         assert!(ServiceSpec { movable: true, ..spec.clone() }.order().start_first);
@@ -616,7 +663,8 @@ mod tests {
             published: 80,
             target: 80,
             http: None,
-            proxy_protocol: false
+            proxy_protocol: false,
+            ..IngressPort::default()
         })));
         assert!(keeps(|spec| spec.update.standby = Some(STANDBY)));
         assert!(keeps(|spec| {
@@ -668,8 +716,15 @@ mod tests {
         assert!(!keeps(|next| {
             next.update.order = UpdateOrder::StartFirst;
             let source = MountSource::Volume("data".into());
-            let mount =
-                Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false };
+            let mount = Mount {
+                source,
+                target: "/data".into(),
+                read_only: false,
+                cache: false,
+                shared: false,
+                subpath: String::new(),
+                propagation: Default::default(),
+            };
             next.template.container.mounts.push(mount);
         }));
     }
@@ -695,6 +750,8 @@ mod tests {
             read_only,
             cache: false,
             shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
         };
         let with = |mount| {
             let mut spec = replicated();
@@ -705,7 +762,7 @@ mod tests {
         assert!(with(mount(true)));
         let port = |published| {
             let mut spec = replicated();
-            let port = PortSpec { target: 80, published, protocol: Default::default() };
+            let port = PortSpec { target: 80, published, protocol: Default::default(), address: None };
             spec.template.container.ports.push(port);
             spec.order().start_first
         };

@@ -35,6 +35,9 @@ pub struct Runtime {
     /// 0 to 1000: how much sooner than others it is killed when the node runs out of memory.
     #[serde(skip_serializing_if = "is_zero")]
     pub oom_score_adj: u64,
+    /// The cores that it may run on, such as `0-3,8`; empty: all.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cpuset: String,
     /// A terminal, for programs that want one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tty: bool,
@@ -72,7 +75,7 @@ impl Runtime {
         let options = self.log_driver.as_ref().map(|driver| &driver.options);
         let maps = [&self.hosts, &self.sysctls].into_iter().chain(options);
         let of_maps = maps.flatten().map(|(key, value)| key.len() + value.len());
-        lists.into_iter().flatten().map(String::len).chain(of_maps).sum()
+        lists.into_iter().flatten().map(String::len).chain(of_maps).sum::<usize>() + self.cpuset.len()
     }
 }
 

@@ -105,6 +105,9 @@ pub struct SlotData {
     /// Paths in the container at which a change of any file prevents the automatic rollback of the task's release.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub watched: Vec<String>,
+    /// See [`ServiceSpec::new_directories`](crate::service::ServiceSpec::new_directories).
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub new_directories: BTreeSet<String>,
 }
 
 /// Where the previous release of a single replica had its data. Only the agent can tell whether the
@@ -291,7 +294,15 @@ mod tests {
     use super::*;
 
     fn mount(source: MountSource, target: &str) -> Mount {
-        Mount { source, target: target.into(), read_only: false, cache: false, shared: false }
+        Mount {
+            source,
+            target: target.into(),
+            read_only: false,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        }
     }
 
     fn container(mounts: Vec<Mount>) -> ContainerSpec {

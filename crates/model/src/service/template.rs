@@ -14,6 +14,7 @@
 use std::fmt;
 
 use crate::{
+    hash::Fnv,
     id::{NodeId, TaskId},
     service::Slot,
 };
@@ -164,7 +165,7 @@ pub struct TaskFacts<'a> {
     pub service: &'a str,
     /// `{{.Task.Slot}}`
     pub slot: Slot,
-    /// `{{.Task.ID}}`
+    /// `{{.Task.ID}}`; `{{.Task.Name}}` is `SERVICE.SLOT.ID`, as in Swarm.
     pub task: TaskId,
     /// `{{.Node.Hostname}}`
     pub node_name: &'a str,
@@ -173,6 +174,18 @@ pub struct TaskFacts<'a> {
 }
 
 impl TaskFacts<'_> {
+    /// The host name of a replica that declares none. Programs such as RabbitMQ file their data under
+    /// that name, so it changes with the task only if two containers of the slot may overlap. It looks like
+    /// Docker's own, and so hides no service's name from the container.
+    pub fn generated_hostname(&self, overlaps: bool) -> String {
+        let mut hash = Fnv::new();
+        hash.write(format!("{}/{}", self.service, self.slot).as_bytes());
+        if overlaps {
+            hash.write_u64(self.task.0);
+        }
+        format!("{:012x}", hash.finish_mixed() >> 16)
+    }
+
     /// Fills in the templates. Anything else in braces stays: it may be the application's own.
     pub fn fill(&self, text: &str) -> String {
         let mut out = String::with_capacity(text.len());
@@ -192,6 +205,7 @@ impl TaskFacts<'_> {
             ".Service.Name" => self.service.to_owned(),
             ".Task.Slot" => self.slot.to_string(),
             ".Task.ID" => self.task.to_string(),
+            ".Task.Name" => format!("{}.{}.{}", self.service, self.slot, self.task),
             ".Node.Hostname" => self.node_name.to_owned(),
             ".Node.ID" => self.node.to_string(),
             _ => return None,
@@ -202,6 +216,19 @@ impl TaskFacts<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slot_keeps_its_host_name_and_overlapping_tasks_have_their_own() {
+        let name = |task, slot, overlaps| {
+            let (slot, task) = (Slot::Replica(slot), TaskId(task));
+            TaskFacts { service: "queue", slot, task, node_name: "n", node: NodeId(1) }
+                .generated_hostname(overlaps)
+        };
+        assert_eq!(name(1, 1, false), "05e716204dd3", "stored data is filed under it");
+        assert_eq!(name(1, 1, false), name(2, 1, false));
+        assert_ne!(name(1, 1, false), name(1, 2, false));
+        assert_ne!(name(1, 1, true), name(2, 1, true));
+    }
 
     #[test]
     fn known_templates_are_filled_in_and_other_braces_stay() {

@@ -9,3 +9,8 @@ pub const NAMESPACE: &str = "com.docker.stack.namespace";
 pub fn is_of(stack: &str, labels: &BTreeMap<String, String>) -> bool {
     labels.get(NAMESPACE).is_some_and(|name| name == stack)
 }
+
+/// The secret in which `stack deploy --with-registry-auth` keeps a stack's registry logins.
+pub fn registry_auth_secret(stack: &str) -> String {
+    format!("{stack}_registry-auth")
+}

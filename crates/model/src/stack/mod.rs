@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     deployment::{Applied, Deployment, DeploymentState, Failure, Progress, Step},
-    label::{NAMESPACE, is_of},
+    label::{NAMESPACE, is_of, registry_auth_secret},
     request::{StackAction, StackItem, StackRequest, StackRollback, StackSpec},
     revision::{Cause, Revision, StackService},
 };

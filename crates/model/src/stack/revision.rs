@@ -113,10 +113,11 @@ impl Revision {
             }
     }
 
-    /// Whether one of its specs mounts a secret or config, or presents it as a certificate.
+    /// Whether one of its specs mounts a secret or config, presents it as a certificate, or pulls with it.
     pub fn uses_item(&self, kind: ItemKind, name: &str) -> bool {
         self.specs().any(|spec| {
             spec.template.container.mounts_item(kind, name).next().is_some()
+                || spec.pulls_with(kind, name)
                 || (kind == ItemKind::Secret && spec.ports.iter().any(|port| port.presents(name)))
         })
     }

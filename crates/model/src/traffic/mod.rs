@@ -6,6 +6,7 @@ pub mod acme;
 pub mod external;
 pub mod network;
 pub mod route;
+pub mod rules;
 
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 //! A manager derives a [`RouteTable`] for each node from the state; the node's mesh serves the last one for as long as no
 //! newer comes, managers or not. Nothing here is stored in the log: it follows from services, tasks, nodes and networks.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeStruct};
@@ -12,8 +12,12 @@ use crate::{
     cluster::sealed::Clear,
     id::{NetworkId, NodeId, ServiceId, TaskId},
     policy::places::is_under,
+    service::container::Protocol,
     time::ClusterTime,
-    traffic::acme::{AUTO, Challenge},
+    traffic::{
+        acme::{AUTO, Challenge},
+        rules::RateLimit,
+    },
 };
 
 /// Orders the tables that one node is given; of two tables the greater is the newer one. Compared in the order of the fields.
@@ -85,6 +89,12 @@ pub struct ServiceRoute {
     /// client shows; what it has under way goes on.
     #[serde(default)]
     pub endpoints: Vec<Endpoint>,
+    /// The other running replicas in its networks, sorted by task. They are reached only at their own addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unready: Vec<Endpoint>,
+    /// The page that its HTTP ports show during maintenance; an empty text stands for the default page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<String>,
 }
 
 /// An address in a network.
@@ -98,6 +108,30 @@ pub struct NetworkAddress {
 }
 
 impl ServiceRoute {
+    /// All running replicas, the ready ones first.
+    pub fn replicas(&self) -> impl Iterator<Item = &Endpoint> {
+        self.endpoints.iter().chain(&self.unready)
+    }
+
+    /// The route for an outdated agent, which would serve a UDP port as TCP and ignore rules and maintenance. Those ports stay
+    /// closed, also for the service's other routes, which would get the restricted requests.
+    pub fn for_outdated_agent(&self) -> Self {
+        let ruled = self.ports.iter().filter(|port| port.protocol.is_tcp() && port.has_rules());
+        let ruled: std::collections::BTreeSet<u16> = ruled.map(|port| port.published).collect();
+        let is_kept = |port: &IngressPort| {
+            port.protocol.is_tcp()
+                && !ruled.contains(&port.published)
+                && (port.http.is_none() || self.maintenance.is_none())
+        };
+        let mut route = self.clone();
+        for endpoint in &mut route.endpoints {
+            let mut ports = self.ports.iter();
+            endpoint.targets.retain(|_| ports.next().is_some_and(is_kept));
+        }
+        route.ports.retain(is_kept);
+        route
+    }
+
     /// The ports on which any replica accepts connections; `None` if some replica may listen on any port.
     pub fn open_ports(&self) -> Option<std::collections::BTreeSet<u16>> {
         let mut ports = std::collections::BTreeSet::new();
@@ -108,8 +142,8 @@ impl ServiceRoute {
     }
 }
 
-/// A task that takes traffic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A running replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Which.
     pub task: TaskId,
@@ -135,10 +169,23 @@ pub struct Endpoint {
     /// The number of its container, which tells a restart from a connection that was merely closed.
     #[serde(default)]
     pub attempt: u32,
+    /// The host names that its container may have if the service declares none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generated_names: Vec<String>,
+    /// It stands by or is being stopped, so `peers.NAME` does not list it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_leaving: bool,
+}
+
+impl Endpoint {
+    /// The host names by which its container is found.
+    pub fn host_names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.hostname).filter(|name| !name.is_empty()).chain(&self.generated_names)
+    }
 }
 
 /// A port that every ingress node answers on.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct IngressPort {
     /// On the nodes.
@@ -151,9 +198,29 @@ pub struct IngressPort {
     /// Each connection to the container begins with a PROXY protocol v2 header that names the client (TCP only).
     #[serde(default)]
     pub proxy_protocol: bool,
+    /// TCP or UDP.
+    #[serde(default, skip_serializing_if = "Protocol::is_tcp")]
+    pub protocol: Protocol,
+    /// The addresses and networks of the clients that may connect; empty: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub allow: Vec<IpNet>,
 }
 
 impl IngressPort {
+    /// The port that it occupies on the nodes.
+    pub fn binding(&self) -> (u16, Protocol) {
+        (self.published, self.protocol)
+    }
+
+    /// Whether it restricts clients or changes their requests or responses.
+    pub fn has_rules(&self) -> bool {
+        let of_http = |http: &HttpPort| {
+            http.rate_limit.is_some() || http.strip_prefix || !http.response_headers.is_empty()
+        };
+        !self.allow.is_empty() || self.http.as_ref().is_some_and(of_http)
+    }
+
     /// The certificate that is presented on it.
     pub fn tls(&self) -> Option<&PortTls> {
         self.http.as_ref()?.tls.as_ref()
@@ -167,7 +234,7 @@ impl IngressPort {
     /// Whether both cannot be served at once: the same published port, unless both speak HTTP the same way and differ in a host or
     /// in the path.
     pub fn clashes(&self, other: &Self) -> bool {
-        if self.published != other.published {
+        if self.binding() != other.binding() {
             return false;
         }
         let (Some(one), Some(two)) = (&self.http, &other.http) else { return true };
@@ -204,7 +271,8 @@ impl IngressPort {
     /// Whether it has port 80 and would answer there for a host that another one names on 443: by
     /// a `*`, a shorter path, or for all hosts. Not where one of `present` goes before it.
     pub fn covers_plain_side_of(&self, other: &Self, present: &[&Self]) -> bool {
-        let theirs = other.http.as_ref().filter(|_| (self.published, other.published) == (80, 443));
+        let theirs =
+            other.http.as_ref().filter(|_| (self.binding(), other.published) == ((80, Protocol::Tcp), 443));
         let Some(theirs) = theirs else { return false };
         // Plain TCP gets all requests.
         let own = Self { http: Some(self.http.clone().unwrap_or_default()), ..self.clone() };
@@ -295,6 +363,15 @@ pub struct HttpPort {
     pub log_mask: Vec<String>,
     /// Queries are written as well; else only that there was one.
     pub log_query: bool,
+    /// A client that sends more requests gets 429.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<RateLimit>,
+    /// Replicas get the request without `path`, and `path` in `X-Forwarded-Prefix`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strip_prefix: bool,
+    /// Headers of every response, by their names in lower case. Each replaces the replica's; an empty value only removes it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub response_headers: BTreeMap<String, String>,
 }
 
 impl HttpPort {
@@ -347,6 +424,9 @@ impl Default for HttpPort {
             log: 0,
             log_mask: vec![LOG_MASK.to_owned()],
             log_query: false,
+            rate_limit: None,
+            strip_prefix: false,
+            response_headers: BTreeMap::new(),
         }
     }
 }
@@ -468,7 +548,13 @@ mod tests {
 
     fn port(host: &str, tls: Option<PortTls>) -> IngressPort {
         let http = HttpPort { hosts: vec![host.to_owned()], tls, ..HttpPort::default() };
-        IngressPort { published: 443, target: 8080, http: Some(http), proxy_protocol: false }
+        IngressPort {
+            published: 443,
+            target: 8080,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }
     }
 
     fn files(name: &str) -> PortTls {

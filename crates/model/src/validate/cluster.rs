@@ -124,6 +124,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
         Request::RollbackService(of)
         | Request::SteerRollout { service: of, .. }
         | Request::RemoveService(of)
+        | Request::SetMaintenance { service: of, .. }
         | Request::Delete { kind: ObjectKind::Network, name: of }
         | Request::GetNetwork(of)
         | Request::GetEndpoints(of)
@@ -426,7 +427,13 @@ pub fn validate_facts(facts: &Facts) -> Vec<Problem> {
     problems.at_most(facts.devices.len(), MAX_DEVICES, "facts.devices", "devices");
     // They go into one entry of the log.
     problems.at_most(
-        facts.volumes.iter().chain(&facts.volumes_with_options).map(|name| name.len() + 8).sum(),
+        facts
+            .volumes
+            .iter()
+            .chain(&facts.volumes_with_options)
+            .chain(&facts.local_repositories)
+            .map(|name| name.len() + 8)
+            .sum(),
         1 << 20,
         "facts.volumes",
         "bytes",

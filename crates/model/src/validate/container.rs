@@ -18,9 +18,11 @@ use crate::{
     access::hidden::HIDDEN,
     audit::MAX_TEXT,
     exec::{Exec, MAX_UPLOAD, Program, Upload, Work},
-    policy::places::clean,
     problems::{Problems, labels},
-    service::container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, PullPolicy, Tmpfs},
+    service::{
+        container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, PullPolicy, Tmpfs},
+        hook::LifecycleHook,
+    },
     signature::{
         ImageSignature, MAX_CERTIFICATE, MAX_ENCODED, MAX_ENTRY, MAX_PAYLOAD, MAX_SIGNATURES,
         MAX_SIGNED_BYTES,
@@ -37,7 +39,12 @@ const MAX_EXEC: usize = 64 << 10;
 /// Words of a command.
 const MAX_WORDS: usize = 256;
 const MAX_MOUNTS: usize = 64;
+const MAX_LIFECYCLE_HOOKS: usize = 16;
 const MAX_PORTS: usize = 128;
+/// Ports on the task's node. The engine starts a process for each, and all are part of every assignment.
+const MAX_HOST_PORTS: usize = 1_024;
+/// What one of them takes in an assignment.
+const HOST_PORT_BYTES: usize = 48;
 /// Networks of one container: an interface each.
 const MAX_NETWORKS: usize = 16;
 /// A host name inside a container: the kernel's bound is 64.
@@ -75,7 +82,8 @@ pub(super) fn container(problems: &mut Problems, path: &str, spec: &ContainerSpe
         problems.judge(at("hostname"), hostname(name, service));
     }
     mounts(problems, &at("mounts"), &spec.mounts);
-    docker_api(problems, &at("mounts"), spec);
+    lifecycle_hooks(problems, &at("post_start"), &spec.post_start);
+    lifecycle_hooks(problems, &at("pre_stop"), &spec.pre_stop);
     ports(problems, &at("ports"), &spec.ports);
     resources(problems, &at("resources"), &spec.resources);
     counted(problems, &at("counted"), &spec.counted);
@@ -244,7 +252,8 @@ fn hostname(name: &str, service: &str) -> Result<(), String> {
     if let Some(template) = text::unknown_template(name) {
         return Err(unknown(template));
     }
-    let longest = ["10000", "0000000000000", "host", "0000000000000"];
+    let task_name = format!("{service}.10000.0000000000000");
+    let longest = ["10000", "0000000000000", "host", "0000000000000", &task_name];
     let values = std::iter::once(service).chain(longest);
     let filled = text::TEMPLATES
         .iter()
@@ -285,44 +294,68 @@ fn mounts(problems: &mut Problems, path: &str, mounts: &[Mount]) {
             }
             MountSource::Anonymous | MountSource::DockerApi => {}
         }
+        if !mount.subpath.is_empty() {
+            let is_volume = matches!(mount.source, MountSource::Volume(_) | MountSource::Remote { .. });
+            problems
+                .ensure(is_volume, format!("{path}.subpath"), || "only a named volume has a subpath".into());
+            let is_inside = !mount.subpath.starts_with('/')
+                && mount.subpath.split('/').all(|part| part != "..")
+                && !mount.subpath.contains('\0');
+            problems.ensure(is_inside, format!("{path}.subpath"), || {
+                format!(
+                    "{} is no path inside the volume; write it without a leading / and without ..",
+                    text::quote(&mount.subpath)
+                )
+            });
+        }
+        let is_bind = matches!(mount.source, MountSource::Bind(_));
+        problems.ensure(is_bind || mount.propagation.is_private(), format!("{path}.propagation"), || {
+            "only a bind mount has a propagation".into()
+        });
         problems.ensure(targets.insert(target), format!("{path}.target"), || {
             format!("{} is mounted on twice", text::quote(&mount.target))
         });
     }
 }
 
-/// The socket lies in a directory that outlives it: the container has a link to it, or the directory itself.
-fn docker_api(problems: &mut Problems, path: &str, spec: &ContainerSpec) {
-    for (position, mount) in spec.mounts.iter().enumerate() {
-        if mount.source != MountSource::DockerApi || spec.takes_link(&mount.target) {
-            continue;
+/// The hooks of one stage.
+fn lifecycle_hooks(problems: &mut Problems, path: &str, hooks: &[LifecycleHook]) {
+    problems.at_most(hooks.len(), MAX_LIFECYCLE_HOOKS, path, "hooks");
+    for (position, hook) in hooks.iter().enumerate() {
+        let at = |field: &str| format!("{path}[{position}].{field}");
+        problems.ensure(!hook.command.is_empty(), at("command"), || "the hook has no command".into());
+        words(problems, &at("command"), &hook.command);
+        env(problems, &at("env"), &hook.env);
+        if let Some(user) = &hook.user {
+            problems.judge(at("user"), text::user(user));
         }
-        let target = clean(&mount.target);
-        let has_own = target.ends_with("/docker.sock") && target.matches('/').count() > 2;
-        problems.ensure(has_own, format!("{path}[{position}].target"), || {
-            "where the root is read-only, or something is mounted above, the socket needs a directory of its own: write \
-             /run/docker/docker.sock, and tell the program so (DOCKER_HOST=unix:///run/docker/docker.sock)"
-                .into()
-        });
+        if let Some(workdir) = &hook.workdir {
+            problems.judge(at("workdir"), text::absolute_path(workdir));
+        }
     }
 }
 
 fn ports(problems: &mut Problems, path: &str, ports: &[PortSpec]) {
-    problems.at_most(ports.len(), MAX_PORTS, path, "ports");
-    let (mut published, mut chosen) = (BTreeMap::new(), BTreeSet::new());
+    problems.at_most(ports.len(), MAX_HOST_PORTS, path, "ports");
+    let (mut published, mut chosen) = (BTreeMap::<_, Vec<usize>>::new(), BTreeSet::new());
     for (position, port) in ports.iter().enumerate() {
         let path = format!("{path}[{position}]");
         problems.ensure(port.target != 0, format!("{path}.target"), || "0; write 1 to 65535".into());
         if port.published == 0 {
-            problems.ensure(chosen.insert((port.target, port.protocol)), &path, || {
+            problems.ensure(chosen.insert((port.target, port.protocol, port.address)), &path, || {
                 format!("port {} is listed twice", port.target)
             });
-        } else if let Some(first) = published.insert((port.published, port.protocol), position) {
+            continue;
+        }
+        let earlier = published.entry(port.binding()).or_default();
+        let overlaps = |other: &&usize| ports[**other].address.zip(port.address).is_none_or(|(a, b)| a == b);
+        if let Some(first) = earlier.iter().find(overlaps) {
             problems.add(
                 format!("{path}.published"),
                 format!("host port {} is published by ports[{first}] already; each once", port.published),
             );
         }
+        earlier.push(position);
     }
 }
 
@@ -380,7 +413,7 @@ pub(super) fn container_bytes(spec: &ContainerSpec) -> usize {
             }
             MountSource::Anonymous | MountSource::Tmpfs(_) | MountSource::DockerApi => 0,
         };
-        source + mount.target.len()
+        source + mount.target.len() + mount.subpath.len()
     });
     spec.image.len()
         + list(&spec.command)
@@ -393,9 +426,14 @@ pub(super) fn container_bytes(spec: &ContainerSpec) -> usize {
             .sum::<usize>()
         + mounts.sum::<usize>()
         + list(&spec.networks)
+        + spec.ports.len() * HOST_PORT_BYTES
         + spec.counted.keys().map(String::len).sum::<usize>()
         + spec.healthcheck.as_ref().map_or(0, |check| list(&check.test))
         + probes_bytes(&spec.probes)
+        + spec
+            .lifecycle_hooks()
+            .map(|hook| list(&hook.command) + labels_bytes(&hook.env) + option(&hook.workdir))
+            .sum::<usize>()
         + spec.runtime.bytes()
         + security_bytes(&spec.security)
         + files_bytes(spec)

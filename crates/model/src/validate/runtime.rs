@@ -28,6 +28,15 @@ const SHARED: [&str; 4] = ["nfs", "nfs4", "cifs", "tmpfs"];
 
 pub(super) fn runtime(problems: &mut Problems, path: &str, runtime: &Runtime) {
     let at = |field: &str| format!("{path}.{field}");
+    let is_range = |range: &str| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        first.parse::<u16>().ok().zip(last.parse::<u16>().ok()).is_some_and(|(first, last)| first <= last)
+    };
+    problems.ensure(
+        runtime.cpuset.is_empty() || runtime.cpuset.split(',').all(is_range),
+        at("cpuset"),
+        || format!("{} is no list of cores; write 0-3 or 0,2", quote(&runtime.cpuset)),
+    );
     problems.at_most(runtime.dns.len(), MAX_SERVERS, at("dns"), "name servers");
     for name in &runtime.dns_search {
         problems.judge(at("dns_search"), if name == "." { Ok(()) } else { text::host_name(name) });

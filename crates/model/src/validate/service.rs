@@ -12,14 +12,15 @@ use super::{
     probe::restarted,
     traffic::{ports, ports_bytes},
 };
+use crate::service::container::{Mount, MountSource};
 use crate::{
     id::Reference,
     problems::{Problem, Problems, labels},
     service::{
-        CanaryPolicy, Failover, FailoverTo, MAX_HISTORY, Mode, RestartPolicy, ServiceSpec, Share,
-        UpdatePolicy, hook::Hook,
+        CanaryPolicy, Failover, FailoverTo, FailureAction, MAX_HISTORY, Mode, RestartPolicy, RollbackPolicy,
+        ServiceSpec, Share, UpdatePolicy, autoscale::Autoscale, hook::Hook,
     },
-    text::{address, object_name, quote},
+    text::{absolute_path, address, object_name, quote},
     traffic::external::address_of,
     volume::MAX_HOOK,
 };
@@ -58,6 +59,17 @@ pub fn validate_service(spec: &ServiceSpec) -> Vec<Problem> {
     restart(&mut problems, "template.restart", &spec.template.restart);
     restarted(&mut problems, &spec.template.container, &spec.template.restart);
     update(&mut problems, "update", &spec.update);
+    if let Some(policy) = &spec.update.rollback {
+        rollback(&mut problems, policy);
+    }
+    if let Some(name) = &spec.pull_secret {
+        problems.judge("pull_secret", crate::text::item_name(name));
+    }
+    if let Some(policy) = &spec.autoscale {
+        autoscale(&mut problems, spec, policy);
+    }
+    problems.at_most(spec.new_directories.len(), MAX_EXTERNAL_VOLUMES, "new_directories", "directories");
+    spec.new_directories.iter().for_each(|path| problems.judge("new_directories", absolute_path(path)));
     ports(&mut problems, "ports", &spec.ports, &spec.template.container.ports);
     problems.ensure(!spec.template.container.security.network_host || spec.ports.is_empty(), "ports", || {
         "a container on its node's network has no address that routers could reach; leave out one of the two".into()
@@ -96,6 +108,51 @@ pub fn validate_service(spec: &ServiceSpec) -> Vec<Problem> {
         format!("the declaration has {bytes} bytes of text; at most {MAX_SPEC_BYTES} are allowed: mount large files instead")
     });
     problems.0
+}
+
+fn rollback(problems: &mut Problems, policy: &RollbackPolicy) {
+    let (path, times) = ("update.rollback", [("delay", policy.delay), ("monitor", policy.monitor)]);
+    at_most(problems, path, &times.map(|(name, time)| (name, time.unwrap_or_default(), DAY)));
+    let is_count = policy.parallelism.is_none_or(|count| (1..=MAX_REPLICAS).contains(&count));
+    problems.ensure(is_count, format!("{path}.parallelism"), || format!("write 1 to {MAX_REPLICAS}"));
+    let is_action =
+        matches!(policy.failure_action, None | Some(FailureAction::Pause | FailureAction::Continue));
+    problems.ensure(is_action, format!("{path}.failure_action"), || "write pause or continue".into());
+}
+
+fn autoscale(problems: &mut Problems, spec: &ServiceSpec, policy: &Autoscale) {
+    let container = &spec.template.container;
+    let is_replicated = spec.mode != Mode::Global && spec.job.is_none();
+    problems.ensure(is_replicated, "autoscale", || "only a replicated service can be scaled".into());
+    problems.ensure(policy.min >= 1, "autoscale.min", || {
+        "write at least 1; a service without replicas has no load".into()
+    });
+    problems.ensure((policy.min..=MAX_REPLICAS).contains(&policy.max), "autoscale.max", || {
+        format!("write the most replicas, from min ({}) to {MAX_REPLICAS}", policy.min)
+    });
+    problems.ensure(policy.cpu_percent > 0 || policy.requests > 0, "autoscale", || {
+        "a target is needed, such as cpu=70% or requests=20".into()
+    });
+    let has_traffic = spec.ports.iter().any(|port| port.protocol.is_tcp()) || !container.networks.is_empty();
+    problems.ensure(policy.requests == 0 || has_traffic, "autoscale.requests", || {
+        "requests are counted at published TCP ports and in networks, and the service has neither".into()
+    });
+    let has_one_writer = spec.failover.is_some()
+        || (container.has_exclusive_volume() && spec.template.placement.max_per_node != 1);
+    problems.ensure(policy.max <= 1 || !has_one_writer, "autoscale.max", || {
+        "only one replica may write to the service's volume".into()
+    });
+    // The first step up would free the replica from the node with its data.
+    let is_local = |mount: &Mount| {
+        !mount.cache
+            && !mount.shared
+            && (mount.writable_path().is_some() || mount.source == MountSource::Anonymous)
+    };
+    let has_only_copy = policy.min <= 1 && !spec.movable && container.mounts.iter().any(is_local);
+    problems.ensure(policy.max <= 1 || !has_only_copy, "autoscale.min", || {
+        "a single replica keeps its data on its node, and further replicas would start without that data; if each replica may have its own, write min=2 or declare the service movable".into()
+    });
+    at_most(problems, "autoscale", &[("down_after", policy.down_after, DAY)]);
 }
 
 /// What is restored elsewhere is one volume of one replica, which surely runs nowhere else.
@@ -139,6 +196,8 @@ pub fn spec_bytes(spec: &ServiceSpec) -> usize {
         + labels_bytes(&spec.labels)
         + container_bytes(&spec.template.container)
         + ports_bytes(&spec.ports)
+        + spec.maintenance_page.len()
+        + spec.new_directories.iter().map(String::len).sum::<usize>()
         + spec.update.pre_deploy.iter().flat_map(|hook| &hook.command).map(String::len).sum::<usize>()
 }
 

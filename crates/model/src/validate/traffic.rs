@@ -1,21 +1,34 @@
 //! Published ports of services, and networks.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use super::service::at_most;
 use crate::{
     problems::{Problem, Problems, labels},
-    service::container::{PortSpec, Protocol},
+    service::container::PortSpec,
     text,
     traffic::{
         acme::{AUTO, MAX_HOST},
         network::NetworkSpec,
         route::{HttpPort, IngressPort, MAX_ANSWER, PortTls, VIRTUAL_PORT},
+        rules::RESERVED_HEADERS,
     },
 };
 
-/// Published ports of one service, counting each host and path.
-const MAX_PORTS: usize = 128;
+/// Published ports of one service.
+const MAX_PORTS: usize = 4_096;
+/// Those with HTTP, counting each host and path.
+const MAX_ROUTES: usize = 128;
+/// Addresses and networks that one port allows, and what one of them takes in a stored declaration.
+const MAX_ALLOWED: usize = 256;
+const ALLOWED_BYTES: usize = 20;
+/// Response headers of one route.
+const MAX_HEADERS: usize = 32;
+/// The longest period of a rate limit.
+const MAX_PERIOD: Duration = Duration::from_hours(24);
 /// Hosts of one port.
 const MAX_HOSTS: usize = 32;
 /// Patterns for the access log of one port, and the bytes of one.
@@ -28,6 +41,10 @@ const MAX_PROXIES: usize = 64;
 
 pub(super) fn ports(problems: &mut Problems, path: &str, ports: &[IngressPort], own: &[PortSpec]) {
     problems.at_most(ports.len(), MAX_PORTS, path, "ports");
+    let routes = ports.iter().filter(|port| port.http.is_some()).count();
+    problems.at_most(routes, MAX_ROUTES, path, "ports with HTTP");
+    let on_host: BTreeSet<_> = own.iter().map(PortSpec::binding).collect();
+    let mut seen = BTreeMap::<_, Vec<usize>>::new();
     for (position, port) in ports.iter().enumerate() {
         let path = format!("{path}[{position}]");
         for (field, number) in [("published", port.published), ("target", port.target)] {
@@ -41,7 +58,13 @@ pub(super) fn ports(problems: &mut Problems, path: &str, ports: &[IngressPort], 
             format!("{path}.proxy_protocol"),
             || "only for TCP: HTTP requests name their client in X-Forwarded-For".into(),
         );
+        let is_plain = port.http.is_none() && !port.proxy_protocol;
+        problems.ensure(port.protocol.is_tcp() || is_plain, format!("{path}.protocol"), || {
+            "HTTP and the PROXY protocol need a TCP port".into()
+        });
+        problems.at_most(port.allow.len(), MAX_ALLOWED, format!("{path}.allow"), "networks");
         if let Some(http) = &port.http {
+            rules(problems, &format!("{path}.http"), http);
             http_port(problems, &format!("{path}.http"), http);
             // A proxy in front may have the same number with TLS.
             let is_own = http.redirect_https == Some(port.published) && http.trusted_proxies.is_empty();
@@ -49,18 +72,46 @@ pub(super) fn ports(problems: &mut Problems, path: &str, ports: &[IngressPort], 
                 format!("port {} would redirect to itself; is tls= missing?", port.published)
             });
         }
-        if let Some(earlier) = ports[..position].iter().position(|earlier| earlier.clashes(port)) {
+        let same_number = seen.entry(port.binding()).or_default();
+        if let Some(earlier) = same_number.iter().find(|earlier| ports[**earlier].clashes(port)) {
             problems.add(
                 &path,
                 format!("claims the same as ports[{earlier}]: each host and path of a port once"),
             );
         }
-        let host = own.iter().any(|own| own.published == port.published && own.protocol == Protocol::Tcp);
-        problems.ensure(!host, format!("{path}.published"), || {
+        same_number.push(position);
+        problems.ensure(!on_host.contains(&port.binding()), format!("{path}.published"), || {
             format!(
                 "{} is published on the task's own node as well (template.container.ports)",
                 port.published
             )
+        });
+    }
+}
+
+fn rules(problems: &mut Problems, path: &str, http: &HttpPort) {
+    if let Some(limit) = http.rate_limit {
+        let is_valid = limit.requests > 0 && (Duration::from_millis(1)..=MAX_PERIOD).contains(&limit.per);
+        problems.ensure(is_valid, format!("{path}.rate_limit"), || {
+            "write at least 1 request in a period of at most 24h, such as 100/s".into()
+        });
+    }
+    problems.ensure(!http.strip_prefix || http.path != "/", format!("{path}.strip_prefix"), || {
+        "the route has no prefix to strip; add path=/PREFIX".into()
+    });
+    let path = format!("{path}.response_headers");
+    problems.at_most(http.response_headers.len(), MAX_HEADERS, &path, "headers");
+    for (name, value) in &http.response_headers {
+        let is_letter =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+        problems.ensure(!name.is_empty() && name.bytes().all(is_letter), &path, || {
+            format!("{} is no header name in lower case", text::quote(name))
+        });
+        problems.ensure(!RESERVED_HEADERS.contains(&name.as_str()), &path, || {
+            format!("header {name} cannot be set on a route")
+        });
+        problems.ensure(value.bytes().all(|byte| (b' '..=b'~').contains(&byte)), &path, || {
+            format!("the value of header {} must be one line of ASCII", text::quote(name))
         });
     }
 }
@@ -153,9 +204,11 @@ pub(super) fn ports_bytes(ports: &[IngressPort]) -> usize {
     let http = ports.iter().filter_map(|port| port.http.as_ref());
     http.map(|http| {
         let tls = http.tls.as_ref().map_or(0, PortTls::bytes);
-        let texts = http.hosts.iter().chain(&http.log_mask);
+        let headers = http.response_headers.iter().flat_map(|(name, value)| [name, value]);
+        let texts = http.hosts.iter().chain(&http.log_mask).chain(headers);
         texts.map(String::len).sum::<usize>() + http.path.len() + tls
     })
+    .chain(ports.iter().map(|port| port.allow.len() * ALLOWED_BYTES))
     .sum()
 }
 

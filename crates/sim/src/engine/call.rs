@@ -71,7 +71,7 @@ impl Engine {
             EngineCall::Start { .. } => self.slowness(80, 350),
             EngineCall::Stop { .. } | EngineCall::Inspect { .. } => self.slowness(1, 8),
             EngineCall::Remove { .. } => self.slowness(5, 60),
-            EngineCall::Diagnose { .. } => self.slowness(5, 5_000),
+            EngineCall::Diagnose { .. } | EngineCall::RunHooks { .. } => self.slowness(5, 5_000),
             EngineCall::ResolveImage { .. } => self.slowness(5, 500),
             EngineCall::FindImage { .. } => self.slowness(1, 5),
         };
@@ -119,7 +119,9 @@ impl Engine {
                 refusal(EngineErrorKind::Conflict, "the container is running")
             }
             EngineCall::Remove { container, .. } => self.remove(container, now),
-            EngineCall::Diagnose { container, .. } => self.inspect(container, now).map(|_| OpOutcome::Done),
+            EngineCall::Diagnose { container, .. } | EngineCall::RunHooks { container, .. } => {
+                self.inspect(container, now).map(|_| OpOutcome::Done)
+            }
             EngineCall::Inspect { container } => self.inspect(container, now),
             EngineCall::ResolveImage { image, .. } => self.resolve(image),
             EngineCall::FindImage { images, .. } => {

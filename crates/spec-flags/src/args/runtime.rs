@@ -23,6 +23,9 @@ pub struct RuntimeFlags {
     /// A setting of its own kernel namespaces, such as net.core.somaxconn=1024; may be repeated
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Names and kernel")]
     pub sysctl: Vec<String>,
+    /// The cores that it may run on, such as 0-3,8; "" = all (default)
+    #[arg(long, value_name = "CORES", help_heading = "Resources")]
+    pub cpuset: Option<String>,
     /// Size of /dev/shm
     #[arg(long, value_name = "SIZE", help_heading = "Names and kernel")]
     pub shm_size: Option<String>,

@@ -79,8 +79,10 @@ pub struct CreateLists {
     /// A network to be in: services of one network reach each other by name; name=shop,alias=db gives it a further name there; host = the node's own, which needs a grant
     #[arg(long, value_name = "NETWORK")]
     pub network: Vec<String>,
-    /// Publish a port: 8080:80 on every ingress node; 80 or published=8080,target=80,mode=host on the task's own node;
-    /// published=80,target=8080,http,sticky,host=ispyb.example,path=/ispyb by request
+    /// Publish a port or a range: 8080:80 or 514:514/udp on every server node; 80, 127.0.0.1:8080:80 or
+    /// published=8080,target=80,mode=host on the replica's node; 80:8080,http,host=ispyb.example,path=/ispyb by request
+    ///
+    /// Rules follow after commas: allow=10.1.0.0/16, and for HTTP rate-limit=100/s, burst=200, strip-prefix, header=NAME:VALUE
     #[arg(long, short, value_name = "PORT")]
     pub publish: Vec<String>,
     /// A limit such as nofile=1024:4096
@@ -203,6 +205,20 @@ pub struct SpecFlags {
     /// How many
     #[arg(long, value_name = "N")]
     pub replicas: Option<u32>,
+    /// Let the managers choose the number of replicas: min=2,max=10 and cpu=70% or requests=20 (in flight at each replica); off (default)
+    ///
+    /// cpu is a part of the CPU reservation, else of the limit, else of one core. down-after=5m is how long the load must stay low
+    #[arg(long, value_name = "POLICY")]
+    pub autoscale: Option<String>,
+    /// An HTML file that `service maintenance NAME on` shows; "" = the default page
+    #[arg(long, value_name = "FILE")]
+    pub maintenance_page: Option<String>,
+    /// A command that runs in each container after its start, and must succeed before it is ready; may be repeated; "" = none
+    #[arg(long, value_name = "COMMAND")]
+    pub post_start: Vec<String>,
+    /// A command that runs in each container before the stop signal; may be repeated; "" = none
+    #[arg(long, value_name = "COMMAND")]
+    pub pre_stop: Vec<String>,
     /// What has to be there before its replicas start: services that are healthy, and addresses outside the cluster that managers can connect to, as "mariadb,tcp:ldap.example.org:636"; "" = none
     #[arg(long, value_name = "SERVICES")]
     pub needs: Option<String>,
@@ -212,6 +228,9 @@ pub struct SpecFlags {
     /// Replaces the image's entry point
     #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
     pub entrypoint: Option<String>,
+    /// A secret with logins for pulling the image, one HOST USERNAME:PASSWORD on each line; "" = none (default)
+    #[arg(long, value_name = "SECRET")]
+    pub pull_secret: Option<String>,
     /// When to pull the image
     #[arg(long, value_enum)]
     pub pull: Option<PullArg>,
@@ -360,6 +379,24 @@ pub struct SpecFlags {
     /// Releases kept for `service history` and `service rollback --to`
     #[arg(long, value_name = "N", help_heading = "Update")]
     pub update_history: Option<u32>,
+    /// Replicas replaced at the same time in a rollback; 0 = all (default: as in an update)
+    #[arg(long, value_name = "N", help_heading = "Rollback")]
+    pub rollback_parallelism: Option<u32>,
+    /// Which replica comes first in a rollback (default: as in an update)
+    #[arg(long, value_enum, help_heading = "Rollback")]
+    pub rollback_order: Option<OrderArg>,
+    /// The pause between two batches of a rollback (default: as in an update)
+    #[arg(long, value_name = "DURATION", help_heading = "Rollback")]
+    pub rollback_delay: Option<String>,
+    /// How long a replica is watched in a rollback (default: as in an update)
+    #[arg(long, value_name = "DURATION", help_heading = "Rollback")]
+    pub rollback_monitor: Option<String>,
+    /// What happens when replicas fail in a rollback: pause or continue (default: as in an update)
+    #[arg(long, value_enum, help_heading = "Rollback")]
+    pub rollback_failure_action: Option<FailureActionArg>,
+    /// So many replicas, or such a part of them, may fail before that happens (default: as in an update)
+    #[arg(long, value_name = "N|P%", help_heading = "Rollback")]
+    pub rollback_max_failures: Option<String>,
     /// What runs before a release.
     #[command(flatten)]
     pub hook: HookFlags,

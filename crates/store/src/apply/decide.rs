@@ -139,7 +139,7 @@ impl Writer<'_> {
     /// `alongside` was decided on while the service was start-first; it may be stop-first again by now. What `auto` comes to
     /// is for whoever decided.
     fn slot_is_free(&self, service: &Service, slot: Slot, alongside: Option<TaskId>) -> Decided {
-        let alongside = alongside.filter(|_| service.spec.update.order != UpdateOrder::StopFirst);
+        let alongside = alongside.filter(|_| service.rollout_policy().order != UpdateOrder::StopFirst);
         let mut active = self.store.tasks_of_slot(service.id, slot).filter(|task| task.is_active());
         match active.find(|task| Some(task.id) != alongside) {
             None => Ok(()),

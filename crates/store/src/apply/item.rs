@@ -104,10 +104,11 @@ impl Writer<'_> {
         Ok(Answer::Item { version, services: Vec::new() })
     }
 
-    /// The certificates of its ports are there. What a declaration mounts is there, in the newest version or in the one that the service has anyway; and who mounts a
-    /// template mounts the secrets that it names.
+    /// Checks that the spec's certificates and pull secret exist, that it mounts the newest version of each secret and config
+    /// or the one that the service has, and that it mounts the secrets that its templates name.
     pub(super) fn files_are_there(&self, spec: &ServiceSpec, old: Option<&Service>) -> Result<(), Rejection> {
-        for name in spec.ports.iter().filter_map(IngressPort::certificate) {
+        for name in spec.ports.iter().filter_map(IngressPort::certificate).chain(spec.pull_secret.as_deref())
+        {
             self.item(ItemKind::Secret, name)?;
         }
         let container = &spec.template.container;

@@ -131,6 +131,10 @@ impl Writer<'_> {
                 self.update_service(*id, *expected, spec, note)
             }
             Command::ScaleServices(scales) => self.scale_services(scales),
+            Command::Autoscale { id, expected, replicas, why } => {
+                self.autoscale(*id, *expected, *replicas, why)
+            }
+            Command::SetMaintenance { id, enabled } => self.set_maintenance(*id, *enabled),
             Command::RollbackService { id, to, note } => self.rollback_service(*id, *to, note),
             Command::SteerRollout { id, release, step, keeps_secrets } => {
                 self.steer_rollout(*id, *release, *step, *keeps_secrets)

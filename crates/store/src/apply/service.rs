@@ -8,6 +8,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use model::service::autoscale::{MAX_STEPS, ScalingStep};
 use model::{
     access::{
         Scope,
@@ -72,6 +73,8 @@ impl Writer<'_> {
             created: self.at,
             updated: self.at,
             removing: false,
+            maintenance: false,
+            scaling_steps: Vec::new(),
         };
         self.record_first(&mut service);
         self.service_event(
@@ -130,10 +133,13 @@ impl Writer<'_> {
                 }
                 service.previous = service.previous.map(|previous| with_ports(&previous, &ports));
             }
-            if spec.aliases != old.spec.aliases {
+            let settings = |it: &ServiceSpec| {
+                (it.aliases.clone(), it.autoscale, it.maintenance_page.clone(), it.pull_secret.clone())
+            };
+            if settings(spec) != settings(&old.spec) {
                 let kept = service.releases.iter_mut().map(|release| &mut Arc::make_mut(release).spec);
                 for way_back in kept.chain(&mut service.previous) {
-                    Arc::make_mut(way_back).follow_aliases(&old.spec, spec);
+                    Arc::make_mut(way_back).follow_settings(&old.spec, spec);
                 }
             }
             self.finish(service, message!(UpdatedInPlace));
@@ -244,12 +250,58 @@ impl Writer<'_> {
         Ok(self.answer(id))
     }
 
+    /// A step that keeps the count is only noted: it must not make a client's update stale.
+    pub(super) fn autoscale(
+        &mut self,
+        id: ServiceId,
+        expected: Generation,
+        replicas: u32,
+        why: &Message,
+    ) -> Outcome {
+        let old = self.changeable(id)?;
+        if old.generation != expected {
+            let (kind, name) = ("service".to_owned(), old.spec.name.clone());
+            return Err(Rejection::Stale { kind, name, expected, actual: old.generation });
+        }
+        self.scale(id, replicas);
+        let mut service = (*self.changeable(id)?).clone();
+        service.scaling_steps.push(ScalingStep { at: self.at, message: why.clone() });
+        service.scaling_steps.drain(..service.scaling_steps.len().saturating_sub(MAX_STEPS));
+        self.service_event(&service, ObjectChange::Updated, why.clone());
+        self.put_service(service);
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn set_maintenance(&mut self, id: ServiceId, enabled: bool) -> Outcome {
+        let old = self.changeable(id)?;
+        let name = &old.spec.name;
+        if enabled && old.spec.ports.iter().all(|port| port.http.is_none()) {
+            return Err(Rejection::Conflict(message!(MaintenanceNeedsHttp { service: name })));
+        }
+        if old.maintenance != enabled {
+            let message = if enabled {
+                message!(MaintenanceStarted { service: name })
+            } else {
+                message!(MaintenanceEnded { service: name })
+            };
+            let service = Service { maintenance: enabled, ..(*old).clone() };
+            self.service_event(&service, ObjectChange::Updated, message);
+            self.put_service(service);
+        }
+        Ok(self.answer(id))
+    }
+
     /// What a service publishes is published by no other. One that is being removed has its ports until it is gone.
     pub(super) fn unclaimed_ports(&self, id: ServiceId, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let bindings: BTreeSet<_> = spec.ports.iter().map(IngressPort::binding).collect();
+        let is_rival = |other: &&Service| {
+            other.id != id && other.spec.ports.iter().any(|held| bindings.contains(&held.binding()))
+        };
+        let rivals: Vec<&Service> =
+            if bindings.is_empty() { Vec::new() } else { self.store.services().filter(is_rival).collect() };
         for port in &spec.ports {
-            let claims =
-                |other: &&Service| other.id != id && other.spec.ports.iter().any(|held| held.clashes(port));
-            if let Some(holder) = self.store.services().find(claims) {
+            let claims = |other: &&&Service| other.spec.ports.iter().any(|held| held.clashes(port));
+            if let Some(holder) = rivals.iter().find(claims) {
                 let held = holder.spec.ports.iter().find(|held| held.clashes(port)).unwrap_or(port);
                 let place = match &port.http {
                     Some(_) if held.http.is_none() => " as TCP".into(),
@@ -336,6 +388,9 @@ pub(super) fn with_ports(spec: &Arc<ServiceSpec>, ports: &[IngressPort]) -> Arc<
 
 /// Takes from `ports` what a release has opened, and gives back what it has closed.
 fn undo_release(ports: &mut Vec<IngressPort>, before: &[IngressPort], after: &[IngressPort]) {
+    if before == after {
+        return;
+    }
     let has = |ports: &[IngressPort], port: &IngressPort| ports.iter().any(|own| own.clashes(port));
     ports.retain(|port| has(before, port) || !has(after, port));
     let closed: Vec<_> =
@@ -345,7 +400,8 @@ fn undo_release(ports: &mut Vec<IngressPort>, before: &[IngressPort], after: &[I
 
 /// Writes the ports of before into the newest release, if that gives one of them another target.
 pub(super) fn note_former_ports(service: &mut Service, old: &Service) {
-    let moves = service.spec.ports.iter().any(|port| port.target_among(&old.spec.ports) != port.target);
+    let moves = service.spec.ports != old.spec.ports
+        && service.spec.ports.iter().any(|port| port.target_among(&old.spec.ports) != port.target);
     if let Some(release) = service.releases.last_mut().filter(|_| moves) {
         Arc::make_mut(release).former_ports.clone_from(&old.spec.ports);
     }

@@ -82,6 +82,9 @@ impl Subject {
                 };
                 service(verb, id)
             }
+            Command::SetMaintenance { id, enabled } => {
+                service(if *enabled { "start maintenance of" } else { "end maintenance of" }, id)
+            }
             Command::RemoveService { id } => service("remove", id),
             Command::CreateNetwork { id, spec, .. } => {
                 subject("create", "network", Object::Network(*id), &spec.name)
@@ -186,6 +189,7 @@ impl Subject {
             // Its notes are the records.
             Command::Audit(_)
             | Command::NoteFault { .. }
+            | Command::Autoscale { .. }
             | Command::NoteExternal { .. }
             | Command::NoteDelivery { .. }
             | Command::NoteRepositoryKey(_)

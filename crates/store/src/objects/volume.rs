@@ -603,7 +603,15 @@ mod tests {
                 VolumeSpec { name: name.into(), service: "db".into(), backup, ..VolumeSpec::default() };
             world.done(Command::put(Object::Volume(spec.into())));
             let (source, target) = (MountSource::Volume(name.into()), format!("/{name}"));
-            let mount = Mount { source, target, read_only: false, cache: false, shared: false };
+            let mount = Mount {
+                source,
+                target,
+                read_only: false,
+                cache: false,
+                shared: false,
+                subpath: String::new(),
+                propagation: Default::default(),
+            };
             service.template.container.mounts.extend((name != "another").then_some(mount));
         }
         world.done(Command::CreateService { id: ServiceId(9), spec: service.into() });

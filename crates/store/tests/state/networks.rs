@@ -29,7 +29,7 @@ fn create(id: u64, name: &str, change: impl FnOnce(&mut ServiceSpec)) -> Command
 
 fn port(published: u16, path: Option<&str>) -> IngressPort {
     let http = path.map(|path| HttpPort { path: path.into(), ..HttpPort::default() });
-    IngressPort { published, target: 8080, http, proxy_protocol: false }
+    IngressPort { published, target: 8080, http, proxy_protocol: false, ..IngressPort::default() }
 }
 
 #[test]
@@ -81,7 +81,15 @@ fn a_volume_of_two_services_of_before_is_the_older_ones() {
     let mut world = World::new();
     let mount = |spec: &mut ServiceSpec| {
         let source = MountSource::Volume("data".into());
-        let mount = Mount { source, target: "/data".into(), read_only: true, cache: false, shared: false };
+        let mount = Mount {
+            source,
+            target: "/data".into(),
+            read_only: true,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        };
         spec.template.container.mounts.push(mount);
     };
     world.done(create(2, "older", mount));

@@ -56,6 +56,8 @@ fn etc() -> ServiceSpec {
         read_only: true,
         cache: false,
         shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
     });
     spec
 }
@@ -157,8 +159,15 @@ fn a_suspended_cron_takes_the_same_grants_and_an_old_one_is_listed_and_resumed()
     let mut job = spec("", "job:1", 1);
     job.job = Some(JobPolicy::default());
     let source = MountSource::Bind("/home/ann".into());
-    job.template.container.mounts =
-        vec![Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }];
+    job.template.container.mounts = vec![Mount {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    }];
     let declare = |suspended| {
         let (name, schedule, job) = ("sync".into(), "@daily".into(), Arc::new(job.clone()));
         let spec = CronSpec { name, schedule, job, suspended, ..CronSpec::default() };

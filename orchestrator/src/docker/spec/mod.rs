@@ -257,7 +257,7 @@ fn in_order_of(before: &Value, given: &Value, known: &Known) -> Value {
 /// The published ports that a client wants, with what it does not see of them. To it several routes
 /// of one port look alike, and the docker CLI keeps one of those.
 fn ports(present: &[IngressPort], wanted: &[IngressPort]) -> Vec<IngressPort> {
-    let numbers = |port: &IngressPort| (port.published, port.target);
+    let numbers = |port: &IngressPort| (port.published, port.target, port.protocol);
     let has =
         |ports: &[IngressPort], port: &IngressPort| ports.iter().any(|other| numbers(other) == numbers(port));
     let mut ports: Vec<IngressPort> = Vec::new();
@@ -268,9 +268,13 @@ fn ports(present: &[IngressPort], wanted: &[IngressPort]) -> Vec<IngressPort> {
         // One that is gone and shares a number with a new one was changed into that.
         let is_it = |old: &&IngressPort| match has(present, port) {
             true => numbers(old) == numbers(port),
-            false => !has(wanted, old) && (old.published == port.published || old.target == port.target),
+            false => {
+                !has(wanted, old)
+                    && old.protocol == port.protocol
+                    && (old.published == port.published || old.target == port.target)
+            }
         };
-        let (published, target) = numbers(port);
+        let (published, target, _) = numbers(port);
         for old in present.iter().filter(is_it) {
             let route = IngressPort { published, target, ..old.clone() };
             // Two former ports of one target may say the same.

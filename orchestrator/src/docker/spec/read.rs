@@ -7,6 +7,7 @@ use std::{
 };
 
 use declaration::swarm::{self, Role};
+use model::service::RollbackPolicy;
 use model::{
     node::counted::generic,
     service::{
@@ -76,8 +77,8 @@ pub fn spec(given: &Value, known: &Known, present: Option<&ServiceSpec>, notes: 
     if given.has("UpdateConfig") {
         spec.update = update(&given.section("UpdateConfig"));
     }
-    if given.has("RollbackConfig") && update(&given.section("RollbackConfig")) != spec.update {
-        notes.warn("RollbackConfig has no effect: a rollback goes as fast as an update, by UpdateConfig");
+    if given.has("RollbackConfig") {
+        spec.update.rollback = Some(rollback(&given.section("RollbackConfig")));
     }
     // Clients of before 1.25 say them beside the template.
     let networks = if task.has("Networks") { task.sections("Networks") } else { given.sections("Networks") };
@@ -104,6 +105,22 @@ fn mode(given: &Fields<'_>, spec: &mut ServiceSpec) {
         (restart.condition, restart.max_attempts) = (condition, max_attempts);
     } else {
         spec.mode = Mode::Replicated(count(given.section("Replicated"), "Replicas"));
+    }
+}
+
+fn rollback(given: &Fields<'_>) -> RollbackPolicy {
+    let UpdatePolicy { parallelism, order, delay, monitor, failure_action, max_failures, .. } = update(given);
+    RollbackPolicy {
+        parallelism: Some(parallelism),
+        order: Some(order).filter(|order| *order != UpdateOrder::Auto),
+        delay: Some(delay),
+        monitor: Some(monitor),
+        failure_action: Some(if failure_action == FailureAction::Continue {
+            failure_action
+        } else {
+            FailureAction::Pause
+        }),
+        max_failures: Some(max_failures),
     }
 }
 
@@ -389,7 +406,7 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
             let (size, mode) = (options.number("SizeBytes"), options.count("Mode"));
             (MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }), false)
         }
-        ("bind", Some(source)) => (bind(given, source), false),
+        ("bind", Some(source)) => (MountSource::bind_of_swarm(source), false),
         ("volume", Some(name)) => volume(given, name),
         ("volume", None) => match volume(given, unnamed(service, &target)) {
             (MountSource::Volume(_), _) => (MountSource::Anonymous, false),
@@ -406,12 +423,14 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
         }
     };
     check_options(given, &kind, &target);
+    let of_bind = given.section("BindOptions");
+    let propagation =
+        of_bind.text("Propagation").and_then(|text| notes.check(&of_bind.path("Propagation"), text.parse()));
     Some(Mount {
-        source,
-        target,
         read_only: given.flag("ReadOnly") || is_read_only,
-        cache: false,
-        shared: false,
+        subpath: given.section("VolumeOptions").text("Subpath").unwrap_or_default(),
+        propagation: propagation.filter(|_| source != MountSource::DockerApi).unwrap_or_default(),
+        ..Mount::new(source, target)
     })
 }
 
@@ -461,18 +480,6 @@ fn check_options(given: &Fields<'_>, kind: &str, target: &str) {
     }
 }
 
-fn bind(given: &Fields<'_>, source: String) -> MountSource {
-    let options = given.section("BindOptions");
-    match options.text("Propagation").as_deref() {
-        None | Some("private" | "rprivate") => {}
-        Some(other) => {
-            let instead = "mounts that come later are not seen here; name them as mounts of their own";
-            given.notes.problem(&options.path("Propagation"), format!("\"{other}\": {instead}"));
-        }
-    }
-    MountSource::bind_of_swarm(source)
-}
-
 /// The name of a volume that has driver options and no name.
 fn unnamed(service: &str, target: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '-' };
@@ -482,10 +489,7 @@ fn unnamed(service: &str, target: &str) -> String {
 /// With whether its options make it read-only.
 fn volume(given: &Fields<'_>, name: String) -> (MountSource, bool) {
     let options = given.section("VolumeOptions");
-    if let Some(path) = options.text("Subpath") {
-        let instead = format!("\"{path}\": mount the whole volume, and use the directory in it");
-        given.notes.problem(&options.path("Subpath"), instead);
-    }
+
     let driver = options.section("DriverConfig");
     let (kind, settings) = (driver.text("Name").unwrap_or_else(|| "local".into()), driver.map("Options"));
     given.notes.check(&driver.path("Options"), swarm::check_bind_options(&kind, &settings));
@@ -571,18 +575,14 @@ fn ports(given: &Fields<'_>, spec: &mut ServiceSpec, (known, present): (&Known, 
         };
         let on_host = swarm::is_host_mode(&port.text("PublishMode").unwrap_or_default());
         let Some(on_host) = port.notes.check(&port.path("PublishMode"), on_host) else { continue };
-        if protocol == Protocol::Tcp && !on_host {
+        if !on_host {
             let published =
                 if published > 0 { published } else { free_port(target, spec, &named, known, present) };
-            spec.ports.push(IngressPort { published, target, http: None, proxy_protocol: false });
+            spec.ports.push(IngressPort { published, target, protocol, ..IngressPort::default() });
             continue;
         }
-        if !on_host {
-            port.notes.warn(format!(
-                "port {published}/udp is published on the nodes that have a replica, and on no other: write mode=host, which says so"
-            ));
-        }
-        spec.template.container.ports.push(PortSpec { target, published, protocol });
+
+        spec.template.container.ports.push(PortSpec { target, published, protocol, address: None });
     }
 }
 

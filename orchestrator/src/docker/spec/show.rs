@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use model::service::RollbackPolicy;
 use model::{
     service::{
         FailureAction, Mode, RestartCondition, ServiceSpec, Share, TaskTemplate, UpdateOrder, UpdatePolicy,
@@ -26,7 +27,7 @@ pub fn spec(spec: &ServiceSpec, known: &Known) -> Value {
         "Labels": labels(&spec.labels),
         "TaskTemplate": template(spec, &spec.template, known),
         "Mode": mode(spec),
-        "UpdateConfig": update(spec),
+        "UpdateConfig": update(spec), "RollbackConfig": spec.update.rollback.map(|policy| rollback(spec, &policy)),
         "EndpointSpec": { "Mode": "vip", "Ports": published(&spec.ports, &spec.template.container.ports) },
     })
 }
@@ -41,6 +42,14 @@ fn mode(spec: &ServiceSpec) -> Value {
         }
         (Mode::Global, Some(_)) => json!({ "GlobalJob": {} }),
     }
+}
+
+fn rollback(spec: &ServiceSpec, policy: &RollbackPolicy) -> Value {
+    let failure_action = policy.failure_action.unwrap_or(FailureAction::Pause);
+    update(&ServiceSpec {
+        update: UpdatePolicy { failure_action, ..policy.over(&spec.update) },
+        ..spec.clone()
+    })
 }
 
 fn update(spec: &ServiceSpec) -> Value {
@@ -235,6 +244,12 @@ fn mount(mount: &Mount) -> Value {
             shown["Source"] = json!(source);
         }
     }
+    if !mount.subpath.is_empty() {
+        shown["VolumeOptions"]["Subpath"] = json!(mount.subpath);
+    }
+    if !mount.propagation.is_private() {
+        shown["BindOptions"] = json!({ "Propagation": mount.propagation });
+    }
     shown
 }
 
@@ -265,7 +280,7 @@ pub fn published(ingress: &[IngressPort], host: &[PortSpec]) -> Vec<Value> {
         let published = (published > 0).then_some(published);
         json!({ "Protocol": protocol, "TargetPort": target, "PublishedPort": published, "PublishMode": mode })
     };
-    let ingress = ingress.iter().map(|at| port(Protocol::Tcp, at.target, at.published, "ingress"));
+    let ingress = ingress.iter().map(|at| port(at.protocol, at.target, at.published, "ingress"));
     ingress.chain(host.iter().map(|at| port(at.protocol, at.target, at.published, "host"))).collect()
 }
 

@@ -128,9 +128,17 @@ fn ours() -> ServiceSpec {
         read_only: false,
         cache: true,
         shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
     }];
     let http = Some(HttpPort { hosts: vec!["shop.example".into()], ..HttpPort::default() });
-    spec.ports = vec![IngressPort { published: 80, target: 8080, http, proxy_protocol: false }];
+    spec.ports = vec![IngressPort {
+        published: 80,
+        target: 8080,
+        http,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    }];
     spec.update = UpdatePolicy { canary: Some(CanaryPolicy::default()), ..UpdatePolicy::default() };
     spec.needs = vec!["db".into()];
     spec
@@ -164,7 +172,10 @@ fn only_what_differs_is_carried_over() {
     let mut expected = present.clone();
     expected.mode = Mode::Replicated(5);
     expected.template.container.image = "web:2".into();
-    expected.ports.insert(0, IngressPort { published: 90, target: 9, http: None, proxy_protocol: false });
+    expected.ports.insert(
+        0,
+        IngressPort { published: 90, target: 9, http: None, proxy_protocol: false, ..IngressPort::default() },
+    );
     assert_eq!(spec, expected);
 }
 
@@ -259,11 +270,7 @@ fn what_cannot_be_had_is_refused_by_its_field_and_the_rest_is_told() {
         ]
     );
     let (_, warnings) = create(&everything(), &known()).expect("valid");
-    assert_eq!(
-        warnings.len(),
-        4,
-        "a volume's labels, the role, how a rollback goes, and dnsrr: {warnings:?}"
-    );
+    assert_eq!(warnings.len(), 3, "a volume's labels, the role, and dnsrr: {warnings:?}");
 }
 
 #[test]
@@ -306,7 +313,13 @@ fn routes_of_one_port_stay_when_a_client_that_takes_them_for_one_adds_another_po
     let mut given = shown(&present, &known);
     given["EndpointSpec"]["Ports"][1]["PublishedPort"] = json!(95);
     let (spec, _) = change(&present, &given, &known).expect("valid");
-    present.ports.push(IngressPort { published: 95, target: 8080, http: None, proxy_protocol: false });
+    present.ports.push(IngressPort {
+        published: 95,
+        target: 8080,
+        http: None,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    });
     assert_eq!(spec.ports, present.ports);
 }
 
@@ -343,7 +356,15 @@ fn what_docker_has_no_word_for_stays_with_its_own_mount_secret_and_section() {
     let container = &mut present.template.container;
     let volume = |name: &str, target: &str, shared| {
         let source = MountSource::Volume(name.into());
-        Mount { source, target: target.into(), read_only: false, cache: false, shared }
+        Mount {
+            source,
+            target: target.into(),
+            read_only: false,
+            cache: false,
+            shared,
+            subpath: String::new(),
+            propagation: Default::default(),
+        }
     };
     container.mounts.push(volume("db", "/db", false));
     let (name, target) = ("old".into(), Some("pw".into()));
@@ -458,8 +479,9 @@ fn a_change_leaves_what_docker_shows_in_part_or_in_another_order() {
     let tmpfs = |size| MountSource::Tmpfs(Tmpfs { size, exec: true, uid: Some(1_000), ..Tmpfs::default() });
     container.mounts[0].cache = false;
     container.mounts.push(Mount { source: tmpfs(0), target: "/tmp".into(), ..container.mounts[0].clone() });
-    container.ports =
-        [9_000, 8_000].map(|port| PortSpec { target: port, published: port, protocol: Protocol::Udp }).into();
+    container.ports = [9_000, 8_000]
+        .map(|port| PortSpec { target: port, published: port, protocol: Protocol::Udp, address: None })
+        .into();
     let changed = |present: &ServiceSpec, edit: &dyn Fn(&mut Value)| {
         let mut given = shown(present, &known);
         edit(&mut given);
@@ -603,7 +625,7 @@ fn a_udp_port_without_a_mode_or_a_number_is_of_the_mode_ingress() {
 fn a_udp_port_keeps_its_mode_when_orchctl_adds_another_port() {
     let udp = json!({ "Protocol": "udp", "TargetPort": 53, "PublishedPort": 53, "PublishMode": "ingress" });
     let (mut spec, _) = create(&with_ports(json!([udp])), &known()).expect("valid");
-    spec.ports = ours().ports;
+    spec.ports.splice(..0, ours().ports);
     assert_eq!(shown(&spec, &known())["EndpointSpec"]["Ports"][1], udp);
 }
 

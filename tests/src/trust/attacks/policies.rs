@@ -87,7 +87,15 @@ fn privileged(spec: &mut ServiceSpec) {
 
 fn with_socket(spec: &mut ServiceSpec) {
     let source = MountSource::Bind("//var/run/docker.sock".into());
-    let mount = Mount { source, target: "/s".into(), read_only: true, cache: false, shared: false };
+    let mount = Mount {
+        source,
+        target: "/s".into(),
+        read_only: true,
+        cache: false,
+        shared: false,
+        subpath: String::new(),
+        propagation: Default::default(),
+    };
     spec.template.container.mounts.push(mount);
 }
 

@@ -462,8 +462,13 @@ listen http
 
 /// One service for requests with both replicas, and one for bulk with the first.
 fn config(lab: &Lab) -> MeshConfig {
-    let port =
-        |way: Way, target, http| IngressPort { published: way.port(), target, http, proxy_protocol: false };
+    let port = |way: Way, target, http| IngressPort {
+        published: way.port(),
+        target,
+        http,
+        proxy_protocol: false,
+        ..IngressPort::default()
+    };
     let service = |id: u64, tasks: &[u64], ports| ServiceRoute {
         service: ServiceId(id),
         name: format!("bench{id}"),
@@ -480,6 +485,7 @@ fn config(lab: &Lab) -> MeshConfig {
                 addresses: Vec::new(),
                 targets: Vec::new(),
                 hostname: String::new(),
+                ..Endpoint::default()
             })
             .collect(),
         ..ServiceRoute::default()

@@ -63,7 +63,15 @@ fn what_was_set_aside_of_a_volume_does_not_go_to_the_next_of_its_name() {
     let mounting = |volume: &str| {
         let mut spec = (*service("guest", "mx")).clone();
         let (source, target) = (MountSource::Volume(volume.into()), "/data".into());
-        let mount = Mount { source, target, read_only: false, cache: false, shared: false };
+        let mount = Mount {
+            source,
+            target,
+            read_only: false,
+            cache: false,
+            shared: false,
+            subpath: String::new(),
+            propagation: Default::default(),
+        };
         spec.template.container.mounts.push(mount);
         world.verdict(&mx, &Request::CreateService(spec.into()))
     };
@@ -77,7 +85,13 @@ fn a_host_on_port_80_is_its_teams_on_443_too() {
     let at = |name: &str, app: &str, published: u16, host: &str, path: &str| {
         let http = HttpPort { hosts: vec![host.into()], path: path.into(), ..HttpPort::default() };
         let mut spec = (*service(name, app)).clone();
-        spec.ports = vec![IngressPort { published, target: 80, http: Some(http), proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published,
+            target: 80,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
         Arc::new(spec)
     };
     let spec = at("lims", "shop", 80, "lims.example", "/app");
@@ -103,7 +117,13 @@ fn a_team_covers_on_port_80_no_host_that_another_has_on_443() {
         let hosts = hosts.map(|all| all.split_whitespace().map(str::to_owned).collect());
         let http = hosts.map(|hosts| HttpPort { hosts, ..HttpPort::default() });
         let mut spec = (*service(name, app)).clone();
-        spec.ports = vec![IngressPort { published, target: 80, http, proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published,
+            target: 80,
+            http,
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
         Arc::new(spec)
     };
     let guest = |hosts: Option<&str>| Request::CreateService(at("guest", "mx", 80, hosts));
@@ -127,8 +147,13 @@ fn a_team_brings_no_certificate_for_the_host_of_another() {
         let tls = Some(PortTls::of_secret(secret));
         let http = HttpPort { hosts: vec![host.into()], path: path.into(), tls, ..HttpPort::default() };
         let mut spec = (*service(name, app)).clone();
-        spec.ports =
-            vec![IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published: 443,
+            target: 80,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
         Arc::new(spec)
     };
     let spec = at("lims", "shop", "lims.example", "/app", "auto");
@@ -148,7 +173,13 @@ fn a_team_that_has_a_host_beside_another_may_change_where_its_port_leads() {
     let at = |name: &str, app: &str, published: u16, target: u16, path: &str| {
         let http = HttpPort { hosts: vec!["lims.example".into()], path: path.into(), ..HttpPort::default() };
         let mut spec = (*service(name, app)).clone();
-        spec.ports = vec![IngressPort { published, target, http: Some(http), proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published,
+            target,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
         Arc::new(spec)
     };
     world.apply(Command::CreateService { id: ServiceId(7), spec: at("door", "shop", 80, 80, "/app") });
@@ -174,8 +205,13 @@ fn a_guest_on_its_host_does_not_keep_a_team_from_another_certificate() {
         let (hosts, tls) = (vec!["lims.example".into()], Some(PortTls::of_secret(secret)));
         let http = HttpPort { hosts, path: path.into(), tls, ..HttpPort::default() };
         let mut spec = (*service(name, app)).clone();
-        spec.ports =
-            vec![IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published: 443,
+            target: 80,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
         Arc::new(spec)
     };
     for of_guest in ["auto", "shop"] {
@@ -203,7 +239,13 @@ fn a_team_adds_no_host_to_the_certificate_that_is_ordered_for_another() {
         let hosts = hosts.iter().map(ToString::to_string).collect();
         let http = HttpPort { hosts, tls: Some(PortTls::of_secret("auto")), ..HttpPort::default() };
         let mut spec = (*service(name, app)).clone();
-        spec.ports = vec![IngressPort { published, target: 80, http: Some(http), proxy_protocol: false }];
+        spec.ports = vec![IngressPort {
+            published,
+            target: 80,
+            http: Some(http),
+            proxy_protocol: false,
+            ..IngressPort::default()
+        }];
         Arc::new(spec)
     };
     world

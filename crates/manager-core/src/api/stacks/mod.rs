@@ -19,6 +19,7 @@ use model::{
 use store::{Change, Store};
 
 use self::{cursor::Cursors, lookups::Lookups};
+use super::autoscaler::Autoscaler;
 use crate::{
     api::{Api, Parts},
     effects::{Effects, ask::Ask, proposals::Subject},
@@ -36,6 +37,7 @@ pub(super) struct Stacks {
 impl Api {
     pub(crate) fn begin_lead(&mut self, store: &Store) {
         self.stacks.cursors = Some(Cursors::new(store));
+        self.autoscaler = Autoscaler::default();
     }
 
     pub(crate) fn end_stacks(&mut self, raft: &Raft, effects: &mut Effects) {
@@ -51,7 +53,7 @@ impl Api {
     }
 
     pub(crate) fn leader_deadline(&self) -> Option<Instant> {
-        self.stacks.cursors.as_ref()?.next_deadline()
+        self.stacks.cursors.as_ref()?.next_deadline().into_iter().chain(self.autoscaler.next_deadline()).min()
     }
 
     /// Takes the steps of all deployments that are due.

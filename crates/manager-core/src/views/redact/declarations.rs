@@ -130,7 +130,14 @@ pub(super) fn port(port: &IngressPort) -> IngressPort {
         redirect_https: http.redirect_https,
         ..HttpPort::default()
     });
-    IngressPort { published: port.published, target: port.target, http, proxy_protocol: port.proxy_protocol }
+    IngressPort {
+        published: port.published,
+        target: port.target,
+        http,
+        proxy_protocol: port.proxy_protocol,
+        protocol: port.protocol,
+        allow: Vec::new(),
+    }
 }
 
 fn template(template: &TaskTemplate) -> TaskTemplate {

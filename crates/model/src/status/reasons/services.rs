@@ -2,6 +2,14 @@
 
 #[rustfmt::skip]
 macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next! { [$($tables)*] $($rows)*
+    AutoscaleAtMaximum { max: u64 } => "the maximum is {max}";
+    AutoscaleFrozen { freeze: String } => "freeze {freeze} covers a node of its replicas";
+    AutoscaleHeld { replicas: u64, wanted: u64, obstacle: Message } =>
+        "autoscaling keeps {replicas} replicas, although the load needs {wanted}: {obstacle}";
+    AutoscalePaused {} => "autoscaling is paused while the service has 0 replicas";
+    AutoscaleRange { min: u64, max: u64 } => "autoscaling keeps between {min} and {max} replicas";
+    AutoscaleStep { seconds: u64, step: Message } => "{seconds} s ago: {step}";
+    Autoscaled { from: u64, to: u64, cause: Message } => "autoscaled from {from} to {to} replicas: {cause}";
     CertificateKeptForRollback { name: String, service: String } =>
         "secret \"{name}\" cannot be removed: it is the certificate of a port of service \"{service}\" if \
          its release goes back";
@@ -11,6 +19,8 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     CertificateSecretInvalid { name: String, detail: String } => "secret \"{name}\": {detail}";
     ConfigNeedsSecret { name: String, secret: String } =>
         "config \"{name}\" has the value of secret \"{secret}\" in it: mount that secret too";
+    CpuLoad { percent: u64, target: u64, ready: u64 } =>
+        "CPU use was {percent}% on average ({ready} ready), and the target is {target}%";
     Created => "created";
     DataKeyIdTaken { id: String, last: String } => "data key {id} is not beyond {last}; ask again";
     DataKeyInUse { id: String } => "data key {id} is needed";
@@ -112,6 +122,8 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     ReplicasOutdated { count: u64, desired: u64 } => "{count} of {desired} replicas run an earlier release";
     ReplicasUnplaceable { count: u64, desired: u64 } => "no node can take {count} of {desired} replicas";
     ReplicasUnreachable => "the nodes of all replicas are down or without an engine";
+    RequestLoad { in_flight: u64, target: u64, ready: u64 } =>
+        "requests in flight were {in_flight} in all ({ready} ready), and the target is {target} for each replica";
     RolloutInProgress { release: u64 } => "release {release} is being rolled out";
     RolloutOnHold { release: u64 } =>
         "release {release} waits for the soak time of its canaries, or for the end of a freeze";
@@ -148,6 +160,7 @@ macro_rules! services { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $nex
     UsedAsCertificate { service: String } => "it is the certificate of a port of service \"{service}\"";
     UsedByAcme { authority: String } => "it is the key of the account at ACME authority \"{authority}\"";
     UsedByAlert { alert: String } => "alert \"{alert}\" is sent with it";
+    UsedByPull { user: String } => "\"{user}\" pulls its image with it, or would after a rollback";
     UsedByRepository => "it opens the snapshots of volumes (orchctl volume repository)";
 }}}
 pub(super) use services;

@@ -126,6 +126,7 @@ macro_rules! tasks { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next! 
     RolloutStatus => "rollout";
     RolloutSuperseded { service: String, release: String, target: String } =>
         "the newest template of service \"{service}\" is {release}, not {target}";
+    RunsPostStart {} => "running its post_start hooks";
     ScaledDown { replicas: String } => "scaled down to {replicas}";
     ServiceHasTasks { service: String } => "service \"{service}\" still has tasks";
     ServiceRemoved => "the service was removed";

@@ -37,7 +37,14 @@ macro_rules! traffic { ([$next:ident $($tables:ident)*] $($rows:tt)*) => { $next
     HostPortMeetsIngress { kind: String, name: String, service: String } =>
         "{kind} {name} would have it there (mode=host), and it answers for service {service} on every \
          server node";
+    InMaintenance { service: String } =>
+        "the HTTP ports show the maintenance page; to end that: orchctl service maintenance {service} off";
     InState { state: String } => "it is {state}";
+    MaintenanceEnded { service: String } => "service {service} no longer shows its maintenance page";
+    MaintenanceNeedsHttp { service: String } =>
+        "service {service} has no published HTTP port that could show a maintenance page; publish one with \
+         http, or with app_protocol: http";
+    MaintenanceStarted { service: String } => "service {service} shows its maintenance page";
     MostRequestsFail { errors: u64, requests: u64, seconds: u64 } =>
         "{errors} of {requests} requests in the last {seconds} s got a status of 500 or more";
     NameShared { other: String, name: String, network: String, found: String } =>

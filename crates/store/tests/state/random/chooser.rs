@@ -574,7 +574,7 @@ impl Chooser<'_> {
         container.resources.cpu_reserve_millis = self.random.pick(&[0, 100, u64::MAX]);
         if self.random.one_in(3) {
             let published = self.random.pick(&[0, 8080, 8081]);
-            container.ports.push(PortSpec { target: 80, published, protocol: Protocol::Tcp });
+            container.ports.push(PortSpec { target: 80, published, protocol: Protocol::Tcp, address: None });
         }
         if self.random.one_in(3) {
             container.networks.push(format!("n{}", self.random.below(3)));
@@ -587,7 +587,13 @@ impl Chooser<'_> {
         }
         if self.random.one_in(3) {
             let (published, target) = (self.random.pick(&[80, 81]), 8080);
-            spec.ports.push(IngressPort { published, target, http: None, proxy_protocol: false });
+            spec.ports.push(IngressPort {
+                published,
+                target,
+                http: None,
+                proxy_protocol: false,
+                ..IngressPort::default()
+            });
         }
         Arc::new(spec)
     }
