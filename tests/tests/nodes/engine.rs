@@ -143,6 +143,17 @@ fn settings_of_the_engine_leave_a_declaration_its_meaning() {
 }
 
 #[test]
+fn networks_take_the_mtu_of_the_nodes_link() {
+    let Some(site) = Site::start("a narrow link") else { return };
+    run(site.host().command("ip").args(["link", "set", "eth0", "mtu", "1380"])).expect("a smaller MTU");
+    site.ok(&["network", "create", "lab"]);
+    site.create("web", 1, &["--network", "lab", MIMIC_1]);
+    let pid = site.node().engine().inspect(&site.only("web").id, "{{.State.Pid}}").expect("it runs");
+    let mtu = run(site.host().command("cat").arg(format!("/proc/{pid}/root/sys/class/net/eth0/mtu")));
+    assert_eq!(mtu.expect("read").trim(), "1380");
+}
+
+#[test]
 fn container_from_a_commit_of_a_replica_is_somebody_elses() {
     let Some(site) = Site::with_web("engine commit", 1, &["--restart-delay", "0s"]) else { return };
     let (engine, replica) = (site.host().engine(), site.only("web"));

@@ -319,6 +319,38 @@ fn login_is_given_at_pull_time_and_a_new_one_counts_at_once() {
 }
 
 #[test]
+fn stack_brings_the_login_of_the_machine_that_deploys_it() {
+    let plan = registry::Plan { login: Some(("ci", "first-secret")), ..registry::Plan::default() };
+    let Some(place) = Place::start("registry auth", &plan) else { return };
+    let (directory, image) = (place.cluster.dir(), place.registry.image("mx/web:prod"));
+    // As `docker login` saves ci:first-secret.
+    let login =
+        serde_json::json!({ "auths": { place.registry.address(): { "auth": "Y2k6Zmlyc3Qtc2VjcmV0" } } });
+    std::fs::write(directory.join("config.json"), login.to_string()).expect("a login");
+    let file = directory.join("compose.yaml").display().to_string();
+    let write = |image: &str| {
+        let text = format!(
+            "services: {{ web: {{ image: '{image}', deploy: {{ replicas: 2, update_config: {{ monitor: 100ms }} }} }} }}"
+        );
+        std::fs::write(&file, text).expect("a file");
+    };
+    let deploy = ["--timeout", "2m", "stack", "deploy", "--prune", "-c", &file, "lab"];
+    write(&image);
+    let mut command = place.cluster.ctl().command(&deploy);
+    let output =
+        command.arg("--with-registry-auth").env("DOCKER_CONFIG", directory).output().expect("orchctl");
+    assert!(output.status.success(), "{output:?}");
+    assert!(!place.ok(&["service", "inspect", "lab_web", "--json"]).contains("first-secret"));
+
+    // The login stays for later deployments.
+    write(&place.registry.image(&format!("mx/web@{}", place.move_tag())));
+    place.ok(&deploy);
+    place.cluster.wait_one_per_slot("lab_web", 2, PATIENCE).expect("both nodes have pulled the image");
+    assert_ne!(place.say(&["secret", "rm", "lab_registry-auth"]).code, 0);
+    place.ok(&["stack", "rm", "--yes", "lab"]);
+}
+
+#[test]
 fn stop_first_update_has_the_image_before_it_stops_anything() {
     let Some(place) = Place::start("fetch", &registry::Plan::default()) else { return };
     place.declare_plain();

@@ -1,15 +1,19 @@
 //! The lane of traffic: three nodes with engines, a manager, and clients outside the cluster that ask at a fixed rate while
 //! replicas come, go and die.
 
+mod autoscaling;
 mod certificates;
+mod compose_lines;
 mod defaults;
 mod host_names;
 mod ingress;
 mod networks;
+mod rules;
 mod sessions;
 mod settings;
 mod site_addresses;
 mod stacks;
+mod udp;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -67,6 +71,16 @@ impl Site {
         args.push(MIMIC_1);
         self.ok(&args);
         self.whole(name, replicas);
+    }
+
+    /// The same from flags that are separated by spaces.
+    fn create_with(&self, name: &str, replicas: usize, flags: &str) {
+        self.create(name, replicas, &Vec::from_iter(flags.split_whitespace()));
+    }
+
+    /// Runs a command whose words are separated by spaces.
+    fn run(&self, line: &str) -> String {
+        self.ok(&Vec::from_iter(line.split_whitespace()))
     }
 
     /// Waits until the cluster and the engines agree.
