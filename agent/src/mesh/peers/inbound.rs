@@ -8,11 +8,7 @@ use mesh::{
     peer_stream::{Answer, HEADER, Header, Kind},
 };
 use model::id::{NodeId, ServiceId, TaskId};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::timeout,
-};
+use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 use tokio_rustls::TlsStream;
 use yamux::Stream;
 
