@@ -130,15 +130,25 @@ pub(crate) struct Audit {
 impl Audit {
     /// Refuses a request: at once what is no decision, a read, or one too many; all else when it is on record.
     pub(crate) fn refuse(&mut self, raft: &Raft, effects: &mut Effects, asked: &Asked, error: ApiError) {
+        self.refuse_attempts(raft, effects, asked, Refused { handles: vec![asked.handle], error });
+    }
+
+    /// The same for several attempts of one request, which share a record.
+    pub(crate) fn refuse_attempts(
+        &mut self,
+        raft: &Raft,
+        effects: &mut Effects,
+        asked: &Asked,
+        refused: Refused,
+    ) {
+        let error = &refused.error;
         let verdict =
             Verdict::of(error.code).filter(|_| raft.is_serving() && raft.store().audit_ends().is_some());
-        let note = verdict.and_then(|verdict| note_of_refusal(raft.store(), asked, verdict, &error));
-        let Some(note) = note else { return effects.reply(asked.handle, Err(error)) };
-        let room = error.code != ErrorCode::Exhausted;
-        if !self.may_note(raft, asked, room) {
-            return effects.reply(asked.handle, Err(error));
+        let note = verdict.and_then(|verdict| note_of_refusal(raft.store(), asked, verdict, error));
+        match note.filter(|_| self.may_note(raft, asked, error.code != ErrorCode::Exhausted)) {
+            Some(note) => self.refusals.waiting.push_back((note, refused)),
+            None => on_noted(effects, vec![refused]),
         }
-        self.refusals.waiting.push_back((note, Refused { handle: asked.handle, error }));
     }
 
     /// Whether there may be a note of one more refusal of this holder; it is counted if not.
@@ -199,7 +209,7 @@ impl Audit {
     /// What waits is asked again of the next leader, which refuses and records it. Sums stay: this member may lead again.
     pub(crate) fn end_refusals(&mut self, effects: &mut Effects) {
         let message = message!(LeaderChanged);
-        for (_, Refused { handle, .. }) in std::mem::take(&mut self.refusals.waiting) {
+        for handle in self.refusals.waiting.drain(..).flat_map(|(_, refused)| refused.handles) {
             effects.reply(handle, Err(ApiError::new(ErrorCode::Unavailable, message.clone())));
         }
     }
@@ -231,14 +241,16 @@ fn may_write_notes(raft: &Raft, effects: &Effects) -> bool {
 
 /// The notes are on record: their clients may hear.
 pub(crate) fn on_noted(effects: &mut Effects, refused: Vec<Refused>) {
-    for Refused { handle, error } in refused {
-        effects.reply(handle, Err(error));
+    for Refused { handles, error } in refused {
+        for handle in handles {
+            effects.reply(handle, Err(error.clone()));
+        }
     }
 }
 
 /// Nobody knows whether the notes are in the log: the clients ask the next leader.
 pub(crate) fn noting_lost(effects: &mut Effects, refused: Vec<Refused>, error: &ApiError) {
-    for Refused { handle, .. } in refused {
+    for handle in refused.into_iter().flat_map(|refused| refused.handles) {
         effects.reply(handle, Err(error.clone()));
     }
 }

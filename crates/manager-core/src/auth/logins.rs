@@ -23,6 +23,7 @@ use model::{
 use planted::Bug;
 use store::Store;
 
+use crate::effects::proposals::Refused;
 use crate::{
     Action, LoginAnswer, LoginQuestion, LoginRefusal, Proven, SpaceState,
     audit::Audit,
@@ -300,10 +301,8 @@ impl Auth {
                 }
             }
             Err(error) => {
-                for ask in asks {
-                    effects.reply(ask.handle, Err(error.clone()));
-                }
-                audit.refuse(raft, effects, &Asked::of(&first), error);
+                let handles = asks.iter().chain([&first]).map(|ask| ask.handle).collect();
+                audit.refuse_attempts(raft, effects, &Asked::of(&first), Refused { handles, error });
             }
         }
     }

@@ -327,6 +327,7 @@ impl Effects {
 /// A refusal that is answered when its note is on record.
 #[derive(Debug, Clone)]
 pub(crate) struct Refused {
-    pub(crate) handle: u64,
+    /// One for each attempt of the request that waits.
+    pub(crate) handles: Vec<u64>,
     pub(crate) error: ApiError,
 }

@@ -28,8 +28,8 @@ pub(crate) struct Audits {
     recorded: BTreeMap<RequestId, Vec<Verdict>>,
     /// Some records came and went between two looks.
     gaps: bool,
-    /// Requests that were answered, and whether they were done.
-    answered: Vec<(RequestId, bool)>,
+    /// Requests that were answered, whether they were done, and their numbers in the trace.
+    answered: Vec<(RequestId, bool, usize)>,
     refused: u64,
     /// Until when answers may arrive that were given while a disk was full.
     pub(crate) full_until: Time,
@@ -90,7 +90,7 @@ impl World {
         match result {
             // The lead is handed over because the disk takes nothing more, or not now.
             Ok(_) if transfer && (self.any_disk_is_full() || self.faults.is_any_disk_slow(self.now())) => {}
-            Ok(_) => self.checks.audit.answered.push((request, true)),
+            Ok(_) => self.checks.audit.answered.push((request, true, operation)),
             // Shut out by its certificate, at the door.
             Err(error)
                 if matches!(asked.purpose, Purpose::Paper(_)) && error.code == ErrorCode::Unauthenticated => {
@@ -98,7 +98,7 @@ impl World {
             // On a full disk refusals are only counted; if it is another's, they use up notes.
             Err(_) if self.any_disk_is_full() => self.checks.audit.refused += 1,
             Err(error) if error.code != ErrorCode::Internal => {
-                self.checks.audit.answered.push((request, false));
+                self.checks.audit.answered.push((request, false, operation));
                 self.checks.audit.refused += 1;
             }
             Err(_) => {}
@@ -117,15 +117,15 @@ impl World {
         if audits.gaps {
             return self.checks.count("audits with a gap between two looks");
         }
-        let wrong = audits.answered.iter().find_map(|(request, done)| {
+        let wrong = audits.answered.iter().find_map(|(request, done, number)| {
             let verdicts = audits.recorded.get(request).map(Vec::as_slice).unwrap_or_default();
             let accepted = verdicts.iter().filter(|verdict| **verdict == Verdict::Accepted).count();
             match done {
                 true if accepted != 1 => {
-                    Some(format!("request {request} was done, and is recorded as {verdicts:?}"))
+                    Some(format!("request {number} was done, and is recorded as {verdicts:?}"))
                 }
                 false if verdicts.is_empty() && audits.refused <= EACH => {
-                    Some(format!("request {request} was refused, and there is no record of it"))
+                    Some(format!("request {number} was refused, and there is no record of it"))
                 }
                 _ => None,
             }
