@@ -115,7 +115,11 @@ async fn answer<S: ClientStream>(
     loop {
         let table = newer.as_ref().unwrap_or(&first);
         let route = if newer.is_some() { find(table, arrival, asked).ok() } else { Some(admitted) };
-        let Some(route) = route.filter(|route| route.key == admitted.key) else { break };
+        // Newer routes may lead elsewhere, where other rules apply.
+        let is_open = |route: &&HttpRoute| {
+            route.key == admitted.key || entrance::refusal(arrival, route, asked).is_none()
+        };
+        let Some(route) = route.filter(is_open) else { break };
         let deadline = asked.began + route.settings.timeout;
         if !route.service.endpoints.is_empty() {
             let exchange = Exchange { arrival, table, route, asked, began, deadline };
