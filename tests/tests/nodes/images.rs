@@ -347,7 +347,7 @@ fn stack_brings_the_login_of_the_machine_that_deploys_it() {
     place.ok(&deploy);
     place.cluster.wait_one_per_slot("lab_web", 2, PATIENCE).expect("both nodes have pulled the image");
     assert_ne!(place.say(&["secret", "rm", "lab_registry-auth"]).code, 0);
-    place.ok(&["stack", "rm", "--yes", "lab"]);
+    place.ok(&["stack", "rm", "lab"]);
 }
 
 #[test]
