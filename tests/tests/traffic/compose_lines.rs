@@ -106,3 +106,23 @@ fn failing_post_start_hook_fails_the_release() {
     let said = site.cluster.ctl().say(&["service", "update", "--post-start", "/mimic work 1 3", "hooked"]);
     assert!(said.code != 0 && said.all().contains("post_start"), "{}", said.all());
 }
+
+#[test]
+fn rollback_follows_its_own_policy() {
+    let Some(site) = Site::shared("rollback policy") else { return };
+    site.create_with("undone", 2, "--update-monitor 100ms --update-delay 1h --rollback-delay 0s");
+    site.run("service update --update-delay 0s --env-add UNDONE=1 undone");
+    // With the delay of the restored update policy, the second replica would wait for an hour.
+    site.run("--timeout 2m service rollback undone");
+    let is_restored = |container: &_| {
+        let Ok((node, _)) = site.cluster.locate(container) else { return false };
+        node.engine()
+            .inspect(&container.id, "{{.Config.Env}}")
+            .is_ok_and(|variables| !variables.contains("UNDONE=1"))
+    };
+    wait::until_true("the former variables", PATIENCE, || {
+        let containers = site.cluster.containers("undone");
+        containers.len() == 2 && containers.iter().all(is_restored)
+    })
+    .expect("both replicas are rolled back");
+}
