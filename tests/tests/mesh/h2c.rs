@@ -88,7 +88,10 @@ impl Replica {
 
     /// One that takes so many requests at a time on a connection.
     async fn taking(most: u32, task: u64, port: u16) -> Self {
-        let listener = TcpListener::bind((address_of(task), port)).await.unwrap();
+        Self::on(TcpListener::bind((address_of(task), port)).await.unwrap(), most, task)
+    }
+
+    fn on(listener: TcpListener, most: u32, task: u64) -> Self {
         let (requests, connections): (Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
         let retiring = Arc::new(Notify::new());
         let (seen, opened, told) = (requests.clone(), connections.clone(), retiring.clone());
@@ -488,8 +491,8 @@ async fn call_that_meets_goaway(
     let mut first = Client::connect(port).unwrap();
     first.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
     let (mut old, _) = soon(listener.accept()).await.unwrap();
-    drop(listener);
-    let replica = Replica::start(1, target).await;
+    // The port cannot be bound again at once: a process that another test is starting may hold a copy of the socket.
+    let replica = Replica::on(listener, 200, 1);
     soon(old.read_exact(&mut [0; 24])).await.unwrap();
     soon(read_until_frame(&mut old, headers)).await;
     // Windows of 1 MiB, and 200 for the first request.
