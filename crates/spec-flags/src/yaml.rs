@@ -78,7 +78,7 @@ fn special_space(line: &str) -> Option<usize> {
         .then_some(line.len() - rest.len())
 }
 
-/// The text with unquoted values of one word spelled anew; keys and the numbers of lines stay. From
+/// The text with unquoted values of one word rewritten; keys and the numbers of lines stay. From
 /// a syntax error on nothing is changed: the reader will name it.
 pub fn respell(text: &str, spelling: Spelling) -> String {
     let (mut respelled, mut done) = (String::with_capacity(text.len()), 0);

@@ -80,7 +80,7 @@ mod tests {
         };
         let (issuer, of_issuer) = naming(other.clone()).await;
         assert!(keys(&issuer, Some(&format!("{of_issuer}{of_other}"))).await.expect("keys").has("one"));
-        assert!(keys(&issuer, Some(&of_issuer)).await.is_err(), "nobody vouches for the other host");
+        assert!(keys(&issuer, Some(&of_issuer)).await.is_err(), "the other host is not trusted");
         let (issuer, of_issuer) = naming(other.replace("https", "http")).await;
         let refused = keys(&issuer, Some(&of_issuer)).await.expect_err("not encrypted");
         assert!(refused.contains("not over https"), "{refused}");

@@ -54,7 +54,7 @@ enum Choice {
 }
 
 impl Keys {
-    /// An issuer's keys, fetched anew when they are old, or lack this token's and were not asked for just
+    /// An issuer's keys, fetched again when they are old, or lack this token's and were not asked for just
     /// now.
     ///
     /// # Errors

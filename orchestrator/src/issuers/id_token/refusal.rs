@@ -51,7 +51,7 @@ pub enum Refusal {
         /// Wanted.
         expected: String,
     },
-    /// For somebody else, or for several and not issued to us.
+    /// For another client, or for several and not issued to this one.
     #[error(
         "the ID token is for the audience {found:?}; it has to be for {expected:?} alone, or also name that in azp"
     )]

@@ -191,7 +191,7 @@ fn key_needs_no_name_if_it_is_the_only_one() {
     let (one, two) = (Key::new(ONE).jwk("one"), Key::new(TWO).jwk("two"));
     assert_eq!(check(std::slice::from_ref(&one)), (None, true));
     assert_eq!(check(&[without(one.clone(), "kid")]), (None, true));
-    assert_eq!(check(&[without(two.clone(), "kid")]), (Some(Refusal::Signature), false), "fetched anew");
+    assert_eq!(check(&[without(two.clone(), "kid")]), (Some(Refusal::Signature), false), "fetched again");
     assert_eq!(check(&[one, two]), (Some(Refusal::NoKey), false));
 }
 
